@@ -22,9 +22,13 @@ use tenure_core::{
     Backoff, Span,
     backend::{ConnectError, StoreError, tls_error_hint},
 };
+use tenure_etcd_api::{Empty, LeaseRequest};
 use tenure_tls::{TlsClient, connect_tcp};
-use tokio::time::{Instant, sleep_until, timeout};
-use tokio_stream::Stream;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep_until, timeout},
+};
+use tokio_stream::{Stream, wrappers::ReceiverStream};
 use tonic::{
     Code, Request, Status, Streaming,
     client::Grpc,
@@ -43,6 +47,8 @@ use crate::{
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(6);
 /// Initial backoff after every member has been tried once.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+/// The limit of etcd's own client. One watch response has all events of a revision, however many.
+const MAX_RESPONSE_LEN: usize = (1 << 31) - 1;
 
 /// A member, and the connection to it.
 struct Member {
@@ -59,7 +65,7 @@ impl Member {
 }
 
 async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
-    let mut grpc = Grpc::new(channel);
+    let mut grpc = Grpc::new(channel).max_decoding_message_size(MAX_RESPONSE_LEN);
     grpc.ready().await.map_err(|error| Status::unavailable(error_chain(&error)))?;
     Ok(grpc)
 }
@@ -69,6 +75,7 @@ async fn call_once<Req, Resp>(
     path: &'static str,
     message: Req,
     token: Option<&AuthToken>,
+    is_proxied: bool,
 ) -> Result<Resp, Status>
 where
     Req: Message + 'static,
@@ -80,9 +87,15 @@ where
     if path == path::KEEP_ALIVE {
         // KeepAlive is a streaming RPC. Use one stream per request, so that the call's deadline
         // detects a hung stream.
-        let requests = request(tokio_stream::once(message), token);
+        let (request_tx, request_rx) = mpsc::channel(1);
+        // Cannot fail: the channel is still empty.
+        let _ = request_tx.try_send(message);
+        // etcd's gRPC proxy cancels a call whose requests have ended.
+        let open_until_response = is_proxied.then_some(request_tx);
+        let requests = request(ReceiverStream::new(request_rx), token);
         let responses = grpc.streaming(requests, path_and_query, codec).await?;
         let response = responses.into_inner().message().await?;
+        drop(open_until_response);
         return response.ok_or_else(|| Status::unavailable("the stream ended without a response"));
     }
     Ok(grpc.unary(request(message, token), path_and_query, codec).await?.into_inner())
@@ -94,6 +107,8 @@ pub(crate) struct Client {
     tls: Option<Arc<TlsClient>>,
     /// A call has succeeded since the last certificate error.
     was_trusted: AtomicBool,
+    /// See [`Self::detect_proxy`].
+    is_proxied: AtomicBool,
     current: AtomicUsize,
     login: Option<Login>,
     /// How long a call waits for one member before it also tries the next.
@@ -163,6 +178,7 @@ impl Client {
             members: config.members.iter().map(build_member).collect::<Result<_, _>>()?,
             tls,
             was_trusted: AtomicBool::new(false),
+            is_proxied: AtomicBool::new(false),
             current: AtomicUsize::new(0),
             login: config.credentials.clone().map(Login::new),
             attempt_timeout,
@@ -291,7 +307,8 @@ impl Client {
         let channel = member.channel();
         let token = self.token(index).await.map_err(classify)?;
         let result =
-            call_once(channel.clone(), path, message, token.as_ref()).await.map_err(classify);
+            call_once(channel.clone(), path, message, token.as_ref(), self.is_proxied()).await;
+        let result = result.map_err(|status| self.classify_response(status, token.as_ref()));
         match &result {
             Ok(_) => {
                 self.was_trusted.store(true, Ordering::Relaxed);
@@ -307,6 +324,22 @@ impl Client {
             Err(_) => {}
         }
         result
+    }
+
+    /// Finds out whether the current member is etcd's gRPC proxy, which cancels a renewal that a real
+    /// member answers. The lease need not exist. If a proxy is missed, renewals through it fail.
+    pub(crate) async fn detect_proxy(&self, id: i64) {
+        let (index, _) = self.current();
+        let renewal = self.attempt::<_, Empty>(index, path::KEEP_ALIVE, LeaseRequest { id });
+        if let Ok(Err(RetryAction::Failover(reason))) = timeout(self.attempt_timeout, renewal).await
+            && reason == "context canceled"
+        {
+            self.is_proxied.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn is_proxied(&self) -> bool {
+        self.is_proxied.load(Ordering::Relaxed)
     }
 
     /// How long a stream waits for a response. It grows while calls are slow.
@@ -340,7 +373,8 @@ impl Client {
         let result = match timeout(stream_timeout, open_stream).await {
             Ok(Ok(responses)) => Ok(responses.into_inner()),
             Ok(Err(status)) => {
-                if matches!(classify(status.clone()), RetryAction::Reauthenticate) {
+                let action = self.classify_response(status.clone(), token.as_ref());
+                if matches!(action, RetryAction::Reauthenticate) {
                     self.discard_token(token.as_ref());
                 }
                 Err(describe_status(&status))
@@ -350,10 +384,23 @@ impl Client {
         (index, result)
     }
 
-    /// The token for a request to the member with this index, or `None` without credentials.
+    /// The token for a request to the member with this index, or `None` without credentials, and
+    /// while etcd's authentication is off.
     async fn token(&self, index: usize) -> Result<Option<AuthToken>, Status> {
         let Some(login) = &self.login else { return Ok(None) };
-        login.token(index, self.members[index].channel()).await.map(Some)
+        login.token(index, self.members[index].channel()).await
+    }
+
+    /// Like [`classify`]. If a request is denied that went without a token although there are
+    /// credentials, authentication has been enabled since the login.
+    fn classify_response(&self, status: Status, token: Option<&AuthToken>) -> RetryAction {
+        // With a client certificate, etcd takes the request for that of the certificate's user.
+        let is_denied = status.message().contains("user name is empty")
+            || status.code() == Code::PermissionDenied;
+        if is_denied && token.is_none() && self.login.is_some() {
+            return RetryAction::Reauthenticate;
+        }
+        classify(status)
     }
 
     fn discard_token(&self, rejected: Option<&AuthToken>) {
@@ -363,7 +410,7 @@ impl Client {
     }
 
     fn describe_timeout(&self, waited: Duration) -> String {
-        let is_logging_in = self.login.as_ref().is_some_and(|login| !login.has_token());
+        let is_logging_in = self.login.as_ref().is_some_and(|login| !login.is_complete());
         let stage = if is_logging_in { " to the login" } else { "" };
         format!("no response{stage} within {}", Span(waited))
     }
@@ -433,20 +480,23 @@ fn classify(status: Status) -> RetryAction {
     }
 }
 
+/// Whether etcd refuses writes until an operator has made room.
+pub(crate) fn is_out_of_space(status: &Status) -> bool {
+    status.message().contains("space exceeded")
+}
+
 /// Returns etcd's error message followed by a suggested fix.
-fn with_hint(status: &Status) -> String {
+pub(crate) fn with_hint(status: &Status) -> String {
     let message = status.message();
     let hint = if message.contains("user name is empty") {
         "it requires authentication: write etcd://user:password@host:port"
     } else if message.contains("authentication failed") {
         "check the user and the password in the URL, where % is written as %25"
-    } else if message.contains("authentication is not enabled") {
-        "remove user:password@ from the URL, or enable authentication in etcd"
     } else if status.code() == Code::PermissionDenied {
         "give the user's role readwrite permission on the prefix (etcdctl role \
          grant-permission ROLE readwrite --prefix=true tenure/, or whatever prefix= in the URL says); \
          commands that only read need read"
-    } else if message.contains("space exceeded") {
+    } else if is_out_of_space(status) {
         "its disk quota is exceeded: compact, defragment and disarm the alarm (etcdctl alarm disarm)"
     } else if status.code() == Code::Unimplemented {
         "it needs etcd 3.4 or later with the v3 interface"

@@ -8,6 +8,7 @@
 
 mod claims;
 mod client;
+mod grpc_proxy;
 mod keys;
 mod login;
 mod path;
@@ -21,9 +22,7 @@ use std::sync::Arc;
 
 use tenure_core::{
     SessionId,
-    backend::{
-        Backend, Capabilities, Connect, ConnectError, Guarantee, StoreError, tls_error_hint,
-    },
+    backend::{Backend, Capabilities, Connect, ConnectError, Guarantee, tls_error_hint},
 };
 
 use tenure_etcd_api::{
@@ -32,7 +31,7 @@ use tenure_etcd_api::{
 };
 pub use tonic::transport::Channel;
 
-use client::{CallError, Client};
+use client::{CallError, Client, is_out_of_space, with_hint};
 use keys::{Keys, lease_of};
 use store::{Etcd, StoreState};
 use url::EtcdConfig;
@@ -87,14 +86,12 @@ async fn open(
                 return Err(ConnectError::Unavailable { store: config.label(), why: reason });
             }
             Err(CallError::Rejected(status)) => {
-                // This adds the suggested fix. A rejection always converts to `Refused`, so the `else` never
-                // runs.
-                let StoreError::Refused { why: reason } =
-                    CallError::Rejected(status).to_store_error()
-                else {
-                    continue;
-                };
-                return Err(ConnectError::Unusable { store: config.label(), why: reason });
+                let (store, why) = (config.label(), with_hint(&status));
+                return Err(if is_out_of_space(&status) {
+                    ConnectError::Unavailable { store, why }
+                } else {
+                    ConnectError::Unusable { store, why }
+                });
             }
             Err(CallError::Untrusted(reason)) => {
                 let reason = format!("{reason}; {}", tls_error_hint(&reason).unwrap_or_default());
@@ -113,7 +110,11 @@ async fn open(
     };
     let idle_timeout = (connect.ttl.get() / 4).max(shared.client.attempt_timeout);
     let watch = tokio::spawn(watch::watch(Arc::clone(&shared), idle_timeout));
-    Ok(Arc::new(Etcd::new(shared, capabilities(min_ttl), watch)))
+    let capabilities = capabilities(
+        min_ttl,
+        Duration::from_secs(grpc_proxy::extra_ttl_secs(&shared.client).into()),
+    );
+    Ok(Arc::new(Etcd::new(shared, capabilities, watch)))
 }
 
 /// Requests a one-second lease and writes a key with it. etcd rounds the TTL up to its minimum, and
@@ -156,7 +157,8 @@ async fn probe(shared: &StoreState, connect: &Connect) -> Result<Duration, CallE
     key.extend(format!("#probe-{id:016x}").into_bytes());
     let put = PutRequest::new(key, Vec::new(), id);
     let put_result = shared.txn(vec![put.into()]).await;
-    revoke(shared, id).await?;
+    let (revoked, ()) = tokio::join!(revoke(shared, id), shared.client.detect_proxy(id));
+    revoked?;
     put_result?;
     Ok(Duration::from_secs(u64::try_from(ttl).unwrap_or(0).max(1)))
 }
@@ -194,7 +196,7 @@ fn with_unreachable_hint(reason: &str) -> String {
     format!("{reason}; {hint}")
 }
 
-fn capabilities(min_ttl: Duration) -> Capabilities {
+fn capabilities(min_ttl: Duration, extra_ttl: Duration) -> Capabilities {
     Capabilities {
         store: String::from("etcd"),
         shortest_ttl: min_ttl,
@@ -212,7 +214,7 @@ fn capabilities(min_ttl: Duration) -> Capabilities {
         queue: true,
         transfer: false,
         pads_leases: false,
-        expiry_delay: EXPIRY_DELAY,
+        expiry_delay: EXPIRY_DELAY + extra_ttl,
     }
 }
 

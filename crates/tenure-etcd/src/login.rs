@@ -3,6 +3,9 @@
 //! etcd hashes the password with bcrypt for every login, and does so even if the client has given
 //! up. Retries would therefore slow a slow etcd down further. So each member has at most one login
 //! in flight, which all calls share and which outlives their timeouts.
+//!
+//! While etcd's authentication is off, a login succeeds without a token, as in etcd's own client. So an
+//! operator can give every process its password first, and enable authentication afterwards.
 
 use core::time::Duration;
 use std::{collections::HashMap, sync::Arc};
@@ -30,8 +33,10 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) type AuthToken = MetadataValue<Ascii>;
+/// Has no token if authentication is off.
+type LoginResult = Result<Option<AuthToken>, Status>;
 /// The result of a login, once it has one.
-type PendingLogin = watch::Receiver<Option<Result<AuthToken, Status>>>;
+type PendingLogin = watch::Receiver<Option<LoginResult>>;
 
 /// One user's logins at the members of a cluster.
 pub(crate) struct Login {
@@ -43,9 +48,17 @@ pub(crate) struct Login {
 struct State {
     /// The current auth token, which is valid at every member.
     token: Option<AuthToken>,
+    /// The last login found that authentication is off, and no request has been denied since.
+    is_auth_disabled: bool,
     logged_in_at: Option<Instant>,
     /// By the index of the member.
     in_flight: HashMap<usize, PendingLogin>,
+}
+
+impl State {
+    fn is_complete(&self) -> bool {
+        self.token.is_some() || self.is_auth_disabled
+    }
 }
 
 impl Login {
@@ -54,11 +67,11 @@ impl Login {
     }
 
     /// Returns the cached token, or else waits for a login at this member.
-    pub(crate) async fn token(&self, member: usize, channel: Channel) -> Result<AuthToken, Status> {
+    pub(crate) async fn token(&self, member: usize, channel: Channel) -> LoginResult {
         let mut pending = {
             let mut state = self.state.lock();
-            if let Some(token) = &state.token {
-                return Ok(token.clone());
+            if state.is_complete() {
+                return Ok(state.token.clone());
             }
             self.join_or_start(&mut state, member, channel)
         };
@@ -70,6 +83,11 @@ impl Login {
         self.state.lock().token.is_some()
     }
 
+    /// Whether requests can be sent without waiting for a login.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.state.lock().is_complete()
+    }
+
     /// Logs in again in the background, unless the token is new. Calls use the token meanwhile.
     pub(crate) fn refresh(&self, member: usize, channel: Channel) {
         let mut state = self.state.lock();
@@ -78,9 +96,12 @@ impl Login {
         }
     }
 
-    /// Forgets a token that etcd has rejected, unless a newer one has replaced it.
+    /// Forgets a token that etcd has rejected, unless a newer one has replaced it. `None` means that it has
+    /// rejected a request without one.
     pub(crate) fn discard(&self, rejected: Option<&AuthToken>) {
-        self.state.lock().token.take_if(|token| Some(&*token) == rejected);
+        let mut state = self.state.lock();
+        state.token.take_if(|token| Some(&*token) == rejected);
+        state.is_auth_disabled &= rejected.is_some();
     }
 
     fn join_or_start(&self, state: &mut State, member: usize, channel: Channel) -> PendingLogin {
@@ -101,7 +122,8 @@ impl Login {
                 result.unwrap_or_else(|_| Err(Status::unavailable("no response to the login")));
             if let Ok(token) = &result {
                 let mut state = state.lock();
-                state.token = Some(token.clone());
+                state.token.clone_from(token);
+                state.is_auth_disabled = token.is_none();
                 state.logged_in_at = Some(Instant::now());
             }
             sender.send_replace(Some(result));
@@ -110,11 +132,20 @@ impl Login {
     }
 }
 
-async fn authenticate(channel: Channel, request: AuthenticateRequest) -> Result<AuthToken, Status> {
+async fn authenticate(channel: Channel, request: AuthenticateRequest) -> LoginResult {
     let mut grpc = Grpc::new(channel);
     grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
     let path = PathAndQuery::from_static(path::AUTHENTICATE);
     let codec = ProstCodec::<AuthenticateRequest, AuthenticateResponse>::default();
-    let response = grpc.unary(Request::new(request), path, codec).await?.into_inner();
-    response.token.parse().map_err(|_| Status::internal("etcd returned a malformed token"))
+    let response = match grpc.unary(Request::new(request), path, codec).await {
+        Err(status) if status.message().contains("authentication is not enabled") => {
+            return Ok(None);
+        }
+        result => result?.into_inner(),
+    };
+    response
+        .token
+        .parse()
+        .map(Some)
+        .map_err(|_| Status::internal("etcd returned a malformed token"))
 }

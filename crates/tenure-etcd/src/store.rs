@@ -35,6 +35,7 @@ use tokio::{task::JoinHandle, time::sleep};
 use crate::{
     claims::{Claim, Claims, ConfirmedWrite},
     client::{CallError, Client},
+    grpc_proxy::{ProxyRenewals, extra_ttl_secs},
     keys::{Keys, lease_of},
     path,
     watch_filter::WatchFilter,
@@ -55,6 +56,7 @@ pub(crate) struct StoreState {
     pub(crate) hints: Mutex<Hints>,
     pub(crate) claims: Mutex<Claims>,
     pub(crate) watch_filter: Mutex<WatchFilter>,
+    proxy_renewals: ProxyRenewals,
 }
 
 /// Elections on etcd.
@@ -92,6 +94,7 @@ impl StoreState {
             hints: Mutex::default(),
             claims: Mutex::default(),
             watch_filter: Mutex::default(),
+            proxy_renewals: ProxyRenewals::default(),
         }
     }
 
@@ -156,6 +159,9 @@ impl StoreState {
     }
 
     async fn keep_alive(&self, session: SessionId) -> Result<bool, CallError> {
+        if self.client.is_proxied() {
+            return self.proxy_renewals.keep_alive(&self.client, lease_of(session)).await;
+        }
         let request = LeaseRequest { id: lease_of(session) };
         let response: LeaseKeepAliveResponse = self.client.call(path::KEEP_ALIVE, request).await?;
         Ok(response.ttl > 0)
@@ -211,6 +217,7 @@ impl StoreState {
     async fn open(&self, session: SessionId, ttl: Ttl) -> Result<(), StoreError> {
         self.claims.lock().add_session(session);
         let ttl_secs = i64::try_from(ttl.get().as_millis().div_ceil(1000)).unwrap_or(i64::MAX);
+        let ttl_secs = ttl_secs.saturating_add(extra_ttl_secs(&self.client).into());
         let request = LeaseGrantRequest { ttl: ttl_secs, id: lease_of(session) };
         let granted: Result<LeaseGrantResponse, _> = self.client.call(path::GRANT, request).await;
         match granted {

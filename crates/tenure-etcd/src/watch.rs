@@ -3,7 +3,8 @@
 //!
 //! A single watch covers all elections under the prefix. If it breaks, it resumes from the revision
 //! of the last event. An idle watch is not assumed to be healthy: it gets a progress request,
-//! and fails over to another member if there is no response.
+//! and fails over to another member if there is no response. If a resumed stream delivers nothing,
+//! the next one starts at the current revision: the missed events may be too large for its timeout.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use tenure_etcd_api::{
 };
 use tokio::{
     sync::mpsc,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -24,13 +25,22 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Watches until the task is aborted. Sends a progress request after `idle_timeout` without a
 /// message.
 pub(crate) async fn watch(shared: Arc<StoreState>, idle_timeout: Duration) {
-    let mut watch = Watch { shared, idle_timeout, next_revision: 0, backoff: Duration::ZERO };
+    let mut watch = Watch { shared, idle_timeout, next_revision: 0, is_catching_up: false };
+    let mut backoff = Duration::ZERO;
     loop {
+        let started_at = Instant::now();
         let (member_index, reason) = watch.run_stream().await;
         tracing::debug!(%reason, "the watch has ended");
         watch.shared.client.fail_over(member_index);
-        watch.backoff = (watch.backoff * 2 + Duration::from_millis(5)).min(MAX_BACKOFF);
-        sleep(watch.backoff).await;
+        if core::mem::take(&mut watch.is_catching_up) {
+            watch.next_revision = 0;
+        }
+        // A stream that is accepted and then fails at once must back off too.
+        if started_at.elapsed() >= MAX_BACKOFF {
+            backoff = Duration::ZERO;
+        }
+        backoff = (backoff * 2 + Duration::from_millis(5)).min(MAX_BACKOFF);
+        sleep(backoff).await;
     }
 }
 
@@ -40,7 +50,8 @@ struct Watch {
     /// The first revision not yet seen. 0 at the start and after events were missed: the next stream then
     /// starts at the current revision, and all elections are read again.
     next_revision: i64,
-    backoff: Duration,
+    /// etcd has accepted a stream that resumes at an earlier revision, but has sent nothing else on it.
+    is_catching_up: bool,
 }
 
 impl Watch {
@@ -64,22 +75,24 @@ impl Watch {
         };
         // The first timeout sends a progress request, and switches to the stream timeout. If that one
         // expires too, the stream is dead.
-        let mut recv_timeout = self.idle_timeout;
+        let mut awaits_progress = false;
         loop {
+            let recv_timeout = if awaits_progress {
+                self.shared.client.stream_timeout()
+            } else {
+                self.idle_timeout
+            };
             match timeout(recv_timeout, responses.message()).await {
                 Ok(Ok(Some(response))) => {
-                    recv_timeout = self.idle_timeout;
+                    awaits_progress = false;
                     if let Err(reason) = self.on_response(&response, start_revision) {
                         return (member_index, reason);
                     }
                 }
                 Ok(Ok(None)) => return (member_index, String::from("etcd closed the stream")),
                 Ok(Err(status)) => return (member_index, status.message().to_owned()),
-                Err(_)
-                    if recv_timeout == self.idle_timeout
-                        && request_tx.try_send(progress_request()).is_ok() =>
-                {
-                    recv_timeout = self.shared.client.stream_timeout();
+                Err(_) if !awaits_progress && request_tx.try_send(progress_request()).is_ok() => {
+                    awaits_progress = true;
                 }
                 Err(_) => return (member_index, String::from("no response to a progress request")),
             }
@@ -97,7 +110,7 @@ impl Watch {
             self.next_revision = 0;
             return Err(String::from("the member lags, or was restored from a backup"));
         }
-        self.backoff = Duration::ZERO;
+        self.is_catching_up = response.created && self.next_revision != 0;
         if response.created && self.next_revision == 0 {
             self.next_revision = revision + 1;
             self.shared.watch_filter.lock().invalidate();

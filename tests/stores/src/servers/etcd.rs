@@ -188,6 +188,19 @@ impl Etcd {
         }
     }
 
+    /// Raises the alarm with which etcd refuses writes when its quota is exceeded.
+    ///
+    /// # Errors
+    /// When the first member does not confirm it.
+    pub fn raise_space_alarm(&self) -> io::Result<()> {
+        let body = r#"{"action":"ACTIVATE","memberID":"1","alarm":"NOSPACE"}"#;
+        let head = format!("POST /v3/maintenance/alarm HTTP/1.0\r\nContent-Length: {}", body.len());
+        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port()))?;
+        stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
+        let response = io::read_to_string(stream)?;
+        if response.contains("NOSPACE") { Ok(()) } else { Err(io::Error::other(response)) }
+    }
+
     /// The number of logins that the first member has received since it started.
     #[must_use]
     pub fn logins(&self) -> Option<u64> {

@@ -1,5 +1,8 @@
 //! etcd: the conformance suite, and failures of members, keys and authentication.
 
+mod setups;
+mod watches;
+
 use std::{path::Path, sync::Arc, time::Duration};
 
 use tenure::{Elector, Error};
@@ -268,8 +271,6 @@ async fn logins_are_checked_and_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let mut etcd = start(dir.path(), 1);
     let hosts = etcd.url().trim_start_matches("etcd://").to_owned();
-    let unneeded = connect_error(&format!("etcd://root:pass@{hosts}")).await;
-    assert!(unneeded.contains("enable authentication in etcd"), "{unneeded}");
     enable_auth(&etcd);
     let anonymous = connect_error(&etcd.url()).await;
     assert!(anonymous.contains("it requires authentication"), "{anonymous}");
