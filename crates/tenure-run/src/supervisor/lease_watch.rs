@@ -33,7 +33,12 @@ impl LeaseWatch {
             default_ttl: budget.ttl,
             has_controls: budget.has_controls,
             report_renewals,
-            renewals: Renewals { mode: budget.renewal_mode, is_logged, ..Renewals::default() },
+            renewals: Renewals {
+                mode: budget.renewal_mode,
+                recovery_time: budget.recovery_time,
+                is_logged,
+                ..Renewals::default()
+            },
             clocks: Clocks::default(),
         }
     }
@@ -81,7 +86,10 @@ enum Renewal {
 #[derive(Debug, Default)]
 struct Renewals {
     mode: RenewalMode,
+    /// How long the store may take to confirm a renewal when none is in flight.
+    recovery_time: Duration,
     deadline: Option<Moment>,
+    was_renewed: bool,
     /// When the deadline was last seen to advance.
     extended_at: Moment,
     overdue_reported: bool,
@@ -97,6 +105,7 @@ impl Renewals {
         match (self.deadline, deadline) {
             (Some(previous), Some(deadline)) if deadline > previous + interval / 4 => {
                 (self.deadline, self.extended_at) = (Some(deadline), now);
+                self.was_renewed = true;
                 if std::mem::take(&mut self.overdue_reported) && self.is_logged {
                     tracing::warn!("lease renewal succeeded again");
                 }
@@ -105,13 +114,19 @@ impl Renewals {
             (Some(_), Some(_)) => {
                 // A renewal is due after one interval and a round trip. Allow half an interval more, because
                 // renewals are noticed only by polling.
-                let timeout = interval + interval / 2 + Budget::round_trip(ttl);
+                let mut timeout = interval + interval / 2 + Budget::round_trip(ttl);
+                // A ZooKeeper ensemble confirms each renewal 3/4 of a tick late, and a lease lasts at least two
+                // ticks. Renewals overlap, so only the first one is noticeably late.
+                if !self.was_renewed {
+                    timeout += self.recovery_time.min(ttl.get() * 3 / 8);
+                }
                 let overdue = !self.overdue_reported && now >= self.extended_at + timeout;
                 self.overdue_reported |= overdue;
                 overdue.then_some(Renewal::Overdue)
             }
             (_, deadline) => {
                 (self.deadline, self.extended_at, self.overdue_reported) = (deadline, now, false);
+                self.was_renewed = false;
                 None
             }
         }
@@ -178,6 +193,34 @@ mod tests {
         assert_eq!(poll(Some(at(2800)), 1210), Some(Renewal::Acknowledged));
         assert_eq!(poll(None, 1300), None);
         assert_eq!(poll(Some(at(9000)), 5000), None, "another tenure");
+    }
+
+    /// Regression: every election on a ZooKeeper ensemble was followed by the warning.
+    #[test]
+    fn only_the_first_renewal_may_be_as_late_as_the_store_confirms_it() {
+        // In milliseconds: the ttl, the store's recovery time, the confirmations, and the warning.
+        for (ttl, recovery_time, confirmed_at, overdue_at) in [
+            (8000, 3500, &[2300, 3100, 3900][..], 5500),
+            (8000, 3500, &[], 4600),
+            (4000, 3500, &[2000], 2950),
+            (4000, 3500, &[], 2450),
+            (4800, 450, &[500], 1490),
+            (4800, 450, &[], 1440),
+        ] {
+            let recovery_time = Duration::from_millis(recovery_time);
+            let mut renewals = Renewals { recovery_time, ..Renewals::default() };
+            let lease = Ttl::new(Duration::from_millis(ttl)).unwrap();
+            // The second tenure starts afresh.
+            for _ in 0..2 {
+                let first_warning = (0..ttl).step_by(10).find(|&now| {
+                    let renewed_at = confirmed_at.iter().rfind(|&&time| time <= now).unwrap_or(&0);
+                    renewals.poll(Some(at(renewed_at + ttl)), lease, at(now))
+                        == Some(Renewal::Overdue)
+                });
+                assert_eq!(first_warning, Some(overdue_at), "{ttl} {confirmed_at:?}");
+                renewals.poll(None, lease, at(ttl));
+            }
+        }
     }
 
     #[test]
