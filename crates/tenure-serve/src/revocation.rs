@@ -34,6 +34,6 @@ impl Revocation {
     /// renewed certificate only on a new connection, and it would take a refusal as final.
     pub(crate) async fn close_connection(&self) {
         self.0.notify_one();
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 }
