@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use hyper::header::HeaderValue;
 use parking_lot::Mutex;
 
-use super::TokenFile;
+use super::token_file::TokenFile;
 use crate::{certificates::ClientCertificate, revocation::Revocation};
 
 /// The access of one connection. It lasts while the connection's certificate is valid, or without
