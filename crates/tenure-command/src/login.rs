@@ -1,6 +1,6 @@
 //! Gives a Tenure command inside a command the store's login, which is in none of its variables.
 //!
-//! A command gets `TENURE_URL` without secrets, and a [`Ticket`] in `TENURE_LOGIN`. A nested `tenure`
+//! A command gets `TENURE_URL` without secrets, and a ticket in `TENURE_LOGIN`. A nested `tenure`
 //! whose URL is that very one exchanges the ticket for the full URL, at a socket of the enclosing process.
 //! Unlike a descriptor, a ticket survives a program that closes its files. Unlike a file, it survives a
 //! change of user, and leaves nothing behind.
