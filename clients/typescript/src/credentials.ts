@@ -27,7 +27,7 @@ function text(path: string, what: string): string {
   return lines.filter(Boolean).join('\n');
 }
 
-export function authorizationHeader({
+function authorizationHeader({
   token,
   tokenFile = process.env.TENURE_HTTP_TOKEN_FILE,
 }: ConnectOptions): Record<string, string> {
@@ -47,7 +47,7 @@ function pem(path: string, what: string): string {
   throw badOption(`cannot use ${what}`, `${path} is not in PEM`, 'name a file with a line -----BEGIN ...');
 }
 
-function certificates(options: ConnectOptions): Credentials['tls'] {
+function certificates(options: ConnectOptions, previous?: Credentials['tls']): Credentials['tls'] {
   const { env } = process;
   const { caFile = env.TENURE_HTTP_CA, certFile = env.TENURE_HTTP_CERT, keyFile = env.TENURE_HTTP_KEY } = options;
   const trust = caFile ? { ca: pem(caFile, 'the CA (caFile, TENURE_HTTP_CA)') } : {};
@@ -57,13 +57,14 @@ function certificates(options: ConnectOptions): Credentials['tls'] {
     key: pem(keyFile || (certFile ?? ''), 'the key (keyFile, TENURE_HTTP_KEY)'),
   };
   try {
-    createSecureContext(identity);
+    // Every check reads the files, and parsing them would cost more than the request.
+    if (identity.cert !== previous?.cert || identity.key !== previous.key) createSecureContext(identity);
   } catch (error) {
     throw badOption('cannot use the client certificate', messageOf(error), 'name its identity key, without a password');
   }
   return { ...trust, ...identity };
 }
 
-export function readCredentials(options: ConnectOptions, isSecure: boolean): Credentials {
-  return { headers: authorizationHeader(options), tls: isSecure ? certificates(options) : {} };
+export function readCredentials(options: ConnectOptions, isSecure: boolean, previous?: Credentials): Credentials {
+  return { headers: authorizationHeader(options), tls: isSecure ? certificates(options, previous?.tls) : {} };
 }

@@ -4,7 +4,7 @@ import * as http from 'node:http';
 import * as https from 'node:https';
 import { finished } from 'node:stream/promises';
 import type { TLSSocket } from 'node:tls';
-import { authorizationHeader, type Credentials, readCredentials } from './credentials.js';
+import { type Credentials, readCredentials } from './credentials.js';
 import { badOption, Refused } from './errors.js';
 import { lookup } from './lookup.js';
 import type { ConnectOptions } from './options.js';
@@ -177,7 +177,7 @@ export class HttpPort implements Port {
   }
 
   check(candidate: Candidate, query: Query, signal: AbortSignal): Promise<PortMessage> {
-    this.#readFiles(true);
+    this.#readFiles();
     return this.#call('POST', candidatePath(candidate, query, '/check'), signal);
   }
 
@@ -215,10 +215,9 @@ export class HttpPort implements Port {
     for await (const line of lines(response)) yield line.startsWith('data:') ? parse(line.slice(5)) : null;
   }
 
-  #readFiles(onlyToken = false): void {
+  #readFiles(): void {
     try {
-      if (onlyToken && this.#credentials) this.#credentials.headers = authorizationHeader(this.#options);
-      else this.#credentials = readCredentials(this.#options, this.#isSecure);
+      this.#credentials = readCredentials(this.#options, this.#isSecure, this.#credentials);
     } catch (error) {
       // A file that is being replaced may be missing or empty for a moment.
       if (!this.#credentials) throw error;

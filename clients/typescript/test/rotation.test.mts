@@ -1,0 +1,43 @@
+/** Certificates that are replaced while a candidate leads. */
+
+import assert from 'node:assert/strict';
+import { execFileSync, spawn } from 'node:child_process';
+import { X509Certificate } from 'node:crypto';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
+import { readFileSync } from 'node:fs';
+import type { ClientRequest } from 'node:http';
+import { join } from 'node:path';
+import { it } from 'node:test';
+import type { TLSSocket } from 'node:tls';
+import { candidate, freeAddress, scratch, until } from './support.mjs';
+
+// A port closes a connection whose certificate has ended, and the checks must then have the new one.
+it('checks present a renewed certificate', async (t) => {
+  const dir = scratch(t);
+  const openssl = (args: string) => execFileSync('openssl', args.split(' '), { cwd: dir, stdio: 'ignore' });
+  const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes';
+  const leaf = '-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1';
+  const issue = (name: string) => openssl(`${request} ${leaf} -subj /CN=${name} -keyout ${name}.key -out ${name}.crt`);
+  openssl(`${request} -subj /CN=ca -keyout ca.key -out ca.crt`);
+  issue('tls');
+  issue('client');
+  const address = await freeAddress();
+  const args = `node --id=n --data-dir=data --listen=127.0.0.1:0 --http=${address} --http-certs=.`;
+  const node = spawn(process.env.TENURE_PROGRAM ?? 'tenure', args.split(' '), { cwd: dir, stdio: 'ignore' });
+  const [caFile, certFile, keyFile] = [join(dir, 'ca.crt'), join(dir, 'client.crt'), join(dir, 'client.key')];
+  const a = candidate(t, 'e', { url: `https://${address}`, ttlMs: 10_000, caFile, certFile, keyFile });
+  t.after(() => node.kill('SIGKILL'));
+  const leadership = await a.run(0);
+
+  const presented = new Set<string | undefined>();
+  const onResponse = (message: unknown) => {
+    const { method, socket } = (message as { request: ClientRequest }).request;
+    if (method === 'POST') presented.add((socket as TLSSocket).getX509Certificate()?.fingerprint);
+  };
+  subscribe('http.client.response.finish', onResponse);
+  t.after(() => unsubscribe('http.client.response.finish', onResponse));
+  issue('client');
+  const renewed = new X509Certificate(readFileSync(certFile)).fingerprint;
+  await until('a check with the new certificate', () => presented.has(renewed));
+  assert.equal(leadership.signal.aborted, false);
+});
