@@ -59,8 +59,20 @@ const SETTINGS: [&str; 42] = [
 ];
 
 /// The settings that locate the elections within a store, and are not secret.
-const LOCATION_SETTINGS: [&str; 8] =
-    ["cluster", "context", "db", "kubeconfig", "longest", "prefix", "schema", "table"];
+const LOCATION_SETTINGS: [&str; 12] = [
+    "cluster",
+    "context",
+    "db",
+    "dbname",
+    "host",
+    "hostaddr",
+    "kubeconfig",
+    "longest",
+    "port",
+    "prefix",
+    "schema",
+    "table",
+];
 
 /// The hint for a URL that cannot be parsed.
 const ENCODING_HINT: &str = "in user, password and settings write / as %2F, ? as %3F, # as %23, @ as %40, \

@@ -100,6 +100,9 @@ fn without_secrets_keeps_only_the_location() {
     assert_eq!(redacted("redis://me:secret@h:1,h2:2/0?token=x#y"), "redis://h:1,h2:2/0");
     assert_eq!(redacted("redis://:s@h?prefix=a&sentinel_password=s"), "redis://h?prefix=a");
     assert_eq!(redacted("postgres://u:p@h/db?table=jobs&password=s"), "postgres://h/db?table=jobs");
+    // Without these, a command would elect in another database.
+    let location = "postgres://h/db?dbname=other&host=/run&hostaddr=10.0.0.1&port=6432";
+    assert_eq!(redacted(&alloc::format!("{location}&user=u&password=s")), location);
     assert_eq!(redacted("file:///a/b"), "file:///a/b");
     assert_eq!(redacted("127.0.0.1:7001"), "127.0.0.1:7001");
     assert_eq!(redacted("tenure://h:1?certs=/c"), "tenure://h:1");
