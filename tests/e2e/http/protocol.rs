@@ -531,7 +531,8 @@ fn port_of_another_user_watches_only_fully_identified_process() {
     if !rustix::process::geteuid().is_root() {
         return crate::support::skip_test("only root can be another user");
     }
-    let cluster = cluster(1);
+    // The agent's user is not the node's, and has no certificate.
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--insecure-listen").start();
     let dir = tempfile::tempdir().unwrap();
     let copy = dir.path().join("tenure");
     let http = free_address();
