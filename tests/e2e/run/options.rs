@@ -397,7 +397,9 @@ fn unkillable_command_raises_safety_alarm() {
     if !rustix::process::geteuid().is_root() {
         return crate::support::skip_test("only root can set up a command that runs as root");
     }
-    let mut cluster = cluster();
+    // The wrapper's user is not the node's, and has no certificate.
+    let spec = ClusterSpec::new(1).without_candidates().with_args("--insecure-listen");
+    let mut cluster = spec.start();
     let dir = tempfile::tempdir().unwrap();
     make_executable(dir.path());
     let binary_copy = dir.path().join("tenure");
