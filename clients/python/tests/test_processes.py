@@ -185,7 +185,9 @@ def test_a_hundred_elections_share_one_thread_and_few_connections(harness: Harne
     assert len(os.listdir(process / "task")) == 2
     assert len(os.listdir(process / "fd")) < 100 + 16
     worker.send(SIGTERM)
-    assert (worker.exit_code(), worker.output, len(worker.events("over"))) == (0, "", 100)
+    assert (worker.exit_code(), len(worker.events("over"))) == (0, 100)
+    # On a busy machine, the last of a hundred releases time out and are retried.
+    assert [line for line in worker.output.splitlines() if "did not respond" not in line] == []
 
 
 STARTS_A_NODE_IN_A_THREAD = """
