@@ -448,7 +448,8 @@ pub fn refusal_failure(refusal: &Refusal) -> Failure {
             (Exit::Usage, "use a quorum of Tenure nodes; to try one, run tenure dev")
         }
         Refusal::Member { .. } => (Exit::Conflict, "list the nodes with: tenure cluster status"),
-        Refusal::Later { .. } => (Exit::Unavailable, "try again once that has changed"),
+        Refusal::Later { .. } => (Exit::Unavailable, "try again in a moment"),
+        Refusal::Denied { why } => return denied_failure(why),
     };
     Failure::new(exit, REFUSED, refusal, next)
 }

@@ -281,7 +281,7 @@ impl ClientConnection {
             // Report the refusal to the application: no node has accepted the campaign, and this
             // one would deny it again.
             Reply::Denied { why: reason } if request.is_campaign() && !request.maybe_applied => {
-                Outcome::Refused(Refusal::Later { why: reason })
+                Outcome::Refused(Refusal::Denied { why: reason })
             }
             // Any other denied request stays pending, and is retransmitted after its timeout.
             Reply::Denied { .. } => return None,

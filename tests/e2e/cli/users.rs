@@ -118,9 +118,9 @@ fn directory_of_another_user_is_read_only() {
 fn other_user_only_reads_at_a_node_unless_it_listens_insecurely() {
     let Some(shared) = SharedDir::new(0o777) else { return };
     let writes = [
-        ("run backup --once-per 1d -- true", 123),
-        ("run web -- true", 123),
-        ("lock db -- true", 123),
+        ("run backup --once-per 1d -- true", 125),
+        ("run web -- true", 125),
+        ("lock db -- true", 125),
         ("config set rate 6", 5),
         ("config rm rate", 5),
         ("config limit --value 1KiB", 5),

@@ -182,6 +182,14 @@ pub enum Refusal {
         /// The reason.
         why: String,
     },
+    /// The node does not accept this campaign from this client, and would deny it again. It never
+    /// reached the ledger, so this is neither stored nor sent.
+    #[error("{why}")]
+    #[serde(skip)]
+    Denied {
+        /// The reason, with its remedies.
+        why: String,
+    },
 }
 
 /// The end of the [`Refusal::NotLeader`] message.

@@ -239,7 +239,7 @@ fn denied_campaign_is_refused() {
     fixture.submit([1], campaign);
     fixture.sent_requests();
     let Some(Outcome::Refused(refusal)) = fixture.reply(1, denied()) else { panic!("no refusal") };
-    assert_eq!(refusal.to_string(), "it follows too many");
+    assert_eq!(refusal, Refusal::Denied { why: String::from("it follows too many") });
     assert_eq!(fixture.connection.open_requests(), 0);
 }
 

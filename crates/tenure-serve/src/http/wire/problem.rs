@@ -127,6 +127,7 @@ impl Problem {
     pub(crate) fn refused(refusal: &Refusal) -> Self {
         let (code, hint) = match refusal {
             Refusal::NoElection { election } => return Self::no_election(election),
+            Refusal::Denied { why } => return Self::denied(why),
             Refusal::NoSuchCandidate { .. } => {
                 (ErrorCode::NoCandidate, "GET the election: it lists the waiting candidates")
             }
