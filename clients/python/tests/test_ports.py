@@ -72,7 +72,8 @@ def certificates(folder: Path) -> None:
         subprocess.run([*command.split(), *own, *more], cwd=folder, check=True, capture_output=True)
 
     leaf = ["-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1"]
-    issue("ca", "-addext", "keyUsage=keyCertSign")
+    # As people make a CA: without the key usage that Python's strict verification demands.
+    issue("ca")
     issue("stranger", *leaf)
     for name in ("tls", "client"):
         issue(name, "-CA", "ca.crt", "-CAkey", "ca.key", *leaf)

@@ -67,6 +67,10 @@ class Credentials:
 @functools.lru_cache(maxsize=16)
 def _context(ca: str | None, cert: str | None, key: str | None, _mtimes: object) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=ca)
+    if ca:
+        # Strict verification refuses a CA from plain `openssl req -x509`, which has no key usage.
+        # The user has chosen this one, and curl and the other libraries accept it.
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if cert:
         context.load_cert_chain(cert, key, password="")  # Otherwise OpenSSL prompts for one.
     return context
