@@ -34,6 +34,10 @@ pub trait ElectorExt {
     /// For Tenure's agent: reads each observed election of an external store at least this often from now on.
     fn limit_poll_interval(&self, max: Duration);
 
+    /// The reason of the last [`EventKind::Unanswered`](crate::EventKind::Unanswered), until the store responds again.
+    #[must_use]
+    fn outage(&self) -> Option<String>;
+
     /// Sends a request to an external store. At a quorum, returns the default value.
     async fn with_backend<T, F>(
         &self,

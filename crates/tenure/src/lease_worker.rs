@@ -187,9 +187,10 @@ impl LeaseWorker {
             return self.process_actions();
         }
         if self.watchdog.next_deadline().is_some_and(|deadline| deadline <= now) {
-            let was_reported = self
-                .campaigns
-                .emit_to_all(&EventKind::Unanswered { why: self.unresponsive_reason() });
+            let why = self.unresponsive_reason();
+            let was_reported =
+                self.campaigns.emit_to_all(&EventKind::Unanswered { why: why.clone() });
+            *system::lock(&self.shared.outage) = was_reported.then_some(why);
             self.watchdog =
                 if was_reported { ResponseWatchdog::Reported } else { ResponseWatchdog::Idle };
         }
@@ -423,6 +424,7 @@ impl LeaseWorker {
 
     fn on_event(&mut self, event: StoreEvent, now: Moment) {
         if !matches!(event, StoreEvent::Seen(_)) && self.watchdog.on_response() {
+            *system::lock(&self.shared.outage) = None;
             self.campaigns.emit_to_all(&EventKind::Answered);
         }
         match event {

@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    io::BufReader,
     net::{TcpListener, TcpStream},
     path::Path,
     process::Command,
@@ -20,7 +21,7 @@ use crate::support::{
     journal::Journal,
     process::{Process, program, program_at},
     skip_test,
-    web::HttpClient,
+    web::{HttpClient, read_body, read_head},
     wrapper::{SLEEPER, Wrapper},
 };
 
@@ -105,6 +106,41 @@ fn zookeeper_outage_is_logged_only_by_tenure() {
     service.wait_from(position, "elected");
     let log = service.process.stderr();
     assert!(!log.contains("zookeeper_client"), "{log}");
+}
+
+/// Regression: the agent's response said only that the store did not respond.
+#[test]
+fn agent_names_the_connection_limit_of_zookeeper() {
+    // A candidate needs two connections, and either may be the one that is refused.
+    for limit in [5, 6] {
+        let error = first_error_of_agent_with_connection_limit(limit);
+        assert!(error.contains("maxClientCnxns"), "{limit}: {error}");
+    }
+}
+
+fn first_error_of_agent_with_connection_limit(limit: u8) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = format!("maxClientCnxns={limit}\nmaxSessionTimeout=60000");
+    let server = ZooKeeper::start_with(dir.path(), 1, &settings).unwrap();
+    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let mut command = program();
+    command.args(["agent", "--url", &server.url(), "--http", &address]);
+    let _agent = Process::start("agent", command, &dir.path().join("agent"), &Arc::default());
+    wait_until("the agent's port", || TcpStream::connect(&address).is_ok());
+    let web = HttpClient::at(&format!("http://{address}"));
+    web.wait_for_status("/readyz", 200);
+    let mut streams = Vec::new();
+    for election in 0..limit {
+        let request = format!("PUT /v1/elections/e{election}/candidates/a");
+        let mut stream =
+            BufReader::new(web.send(&request, "Content-Type: application/json\r\n", ""));
+        let head = read_head(&mut stream).unwrap();
+        if !head.contains(" 200 ") {
+            return read_body(&mut stream, &head).unwrap();
+        }
+        streams.push(stream);
+    }
+    panic!("the server has no limit");
 }
 
 /// Runs a job against the server at `port`, using a hostname whose first address drops packets.

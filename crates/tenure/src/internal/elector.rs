@@ -26,6 +26,7 @@ use crate::{
         services,
         views::{READ_BATCH_SIZE, read_views},
     },
+    system::lock,
 };
 
 impl ElectorExt for Elector {
@@ -34,6 +35,10 @@ impl ElectorExt for Elector {
         let (reply, response) = oneshot::channel();
         self.send_command(WorkerCommand::Refresh { election, reply })?;
         response.await.map_err(|_| Error::Closed)
+    }
+
+    fn outage(&self) -> Option<String> {
+        lock(&self.shared().outage).clone()
     }
 
     fn limit_poll_interval(&self, max: Duration) {

@@ -34,6 +34,8 @@ pub(crate) struct ElectorState {
     pub(crate) mem_store: OnceLock<MemStoreHandle>,
     /// The application was told that this store ignores priorities and ranks.
     pub(crate) has_warned_of_precedence: AtomicBool,
+    /// Why the store does not respond, once that has been reported.
+    pub(crate) outage: Mutex<Option<String>>,
     /// Whether another elector may resume this elector's tenure. See `Lead::ticket`.
     is_ticket_issued: AtomicBool,
     commands: WeakUnboundedSender<WorkerCommand>,
@@ -52,6 +54,7 @@ impl ElectorState {
             events,
             mem_store,
             has_warned_of_precedence,
+            outage: Mutex::default(),
             is_ticket_issued,
             commands,
             tenures,

@@ -16,6 +16,8 @@ pub(crate) enum CandidateError {
     /// Another connection to this port has that id.
     IdInUse(CandidateKey),
     StoreTimedOut,
+    /// The store has not responded in time, for this reason.
+    Outage(String),
     /// The store responds, and the election is not free.
     NotElected(CandidateKey),
     /// The slot, or a later one, is taken already.
@@ -87,6 +89,9 @@ impl From<CandidateError> for Problem {
             ),
             CandidateError::StoreTimedOut => {
                 Self::no_quorum("the store did not respond to this port in time")
+            }
+            CandidateError::Outage(reason) => {
+                Self::no_quorum(format!("the store did not respond to this port in time: {reason}"))
             }
             CandidateError::NotElected(CandidateKey { election, id }) => Problem::new(
                 ErrorCode::NotElected,
