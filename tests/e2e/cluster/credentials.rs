@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::Read,
+    io::{BufReader, Read},
     net::TcpStream,
     path::{Path, PathBuf},
     process::{Child, Command},
@@ -16,8 +16,14 @@ use rcgen::{
 use serde_json::json;
 
 use crate::support::{
-    browser::Browser, cluster::ClusterSpec, etcd::base64, poll, ports::free_address,
-    process::program, tenure, web::HttpClient,
+    browser::Browser,
+    cluster::ClusterSpec,
+    etcd::base64,
+    poll,
+    ports::free_address,
+    process::program,
+    tenure,
+    web::{HttpClient, read_head},
 };
 
 const KEPT_TOKEN: &str = "kept-0123456789abcdef";
@@ -25,6 +31,9 @@ const REMOVED_TOKEN: &str = "removed-0123456789abcdef";
 const DAY: Duration = Duration::from_hours(24);
 /// The lifetime of the certificate that expires. Its streams must open within that time.
 const SHORT_LIFETIME: Duration = Duration::from_secs(12);
+/// How long access may outlast its credential.
+const MAX_ACCESS_DELAY: Duration = Duration::from_mins(1);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 struct Ca(CertifiedIssuer<'static, KeyPair>);
 
@@ -322,23 +331,54 @@ fn candidate_lasts_while_its_checks_have_a_valid_token() {
     };
     let mut rotated = contend("rotated", "checks=true&ttl_ms=5000");
     let mut outdated = contend("outdated", "checks=true&ttl_ms=5000");
+    // These two may hang for an hour, and do.
+    let patient = "checks=true&ttl_ms=5000&ends=process&hang_ms=3600000";
+    let mut hung_rotated = contend("hung-rotated", patient);
+    let mut hung_outdated = contend("hung-outdated", patient);
     let mut unchecked = contend("unchecked", "ttl_ms=5000");
     let leads = |election| check(election, KEPT_TOKEN).json()["leads"] == true;
-    assert!(
-        poll(|| ["rotated", "outdated", "unchecked"].into_iter().all(leads).then_some(()))
-            .is_some()
-    );
+    let elections = ["rotated", "outdated", "hung-rotated", "hung-outdated", "unchecked"];
+    assert!(poll(|| elections.into_iter().all(leads).then_some(())).is_some());
+    check("hung-outdated", REMOVED_TOKEN).ok();
     let token = check("rotated", KEPT_TOKEN).ok()["token"].clone();
 
     fs::write(&tokens, KEPT_TOKEN).unwrap();
-    let others_have_ended = poll(|| {
+    let others_have_ended = tenure_test_support::poll(MAX_ACCESS_DELAY, CHECK_INTERVAL, || {
         assert_eq!(check("rotated", KEPT_TOKEN).ok()["token"], token);
         assert_eq!(check("outdated", REMOVED_TOKEN).status, 401);
-        (is_closed(&mut outdated) && is_closed(&mut unchecked)).then_some(())
+        [&mut outdated, &mut hung_outdated, &mut unchecked].into_iter().all(is_closed).then_some(())
     });
     assert!(others_have_ended.is_some());
-    assert!(!is_closed(&mut rotated));
+    assert!(!is_closed(&mut rotated) && !is_closed(&mut hung_rotated));
     assert_eq!(check("rotated", KEPT_TOKEN).ok()["token"], token);
+}
+
+/// Regression: a rotation recorded every run as lost that had outlasted its lock.
+#[test]
+fn run_is_lost_when_its_client_disconnects_but_not_when_its_token_is_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let tokens = dir.path().join("tokens");
+    fs::write(&tokens, format!("{KEPT_TOKEN}\n{REMOVED_TOKEN}\n")).unwrap();
+    let flags = format!("--http=127.0.0.1:0 --http-token-file={}", tokens.display());
+    let cluster = ClusterSpec::new(1).without_candidates().with_args(&flags).start();
+    let web = HttpClient::of(&cluster, "n1");
+    let watch = |job, access_token| {
+        let token = cluster.tenure(&format!("lock {job} -- printenv TENURE_TOKEN")).ok().out;
+        let path = format!("/v1/elections/{job}/candidates/a/result?token={}", token.trim());
+        let headers =
+            format!("Authorization: Bearer {access_token}\r\nContent-Type: application/json\r\n");
+        let stream = web.send(&format!("PUT {path}"), &headers, "");
+        assert!(read_head(&mut BufReader::new(&stream)).unwrap().contains(" 200 "));
+        stream
+    };
+    let (mut rotated, crashed) = (watch("rotated", REMOVED_TOKEN), watch("crashed", KEPT_TOKEN));
+
+    fs::write(&tokens, KEPT_TOKEN).unwrap();
+    assert!(poll(|| is_closed(&mut rotated).then_some(())).is_some());
+    drop(crashed);
+    let jobs = poll(|| Some(cluster.tenure("jobs").run().out).filter(|it| it.contains("crashed")));
+    let jobs = jobs.expect("the loss is recorded");
+    assert!(jobs.contains("lost") && !jobs.contains("rotated"), "{jobs}");
 }
 
 #[test]

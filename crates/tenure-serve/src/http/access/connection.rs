@@ -66,13 +66,13 @@ impl ConnectionAccess {
         if self.certificate.is_none() && self.tokens.is_none() {
             return std::future::pending().await;
         }
-        self.revocation.wait(|| self.is_valid()).await;
+        let is_checked = || self.latest_request.lock().checked_stream.strong_count() > 0;
+        self.revocation.wait(|| is_checked() || self.has_credential()).await;
     }
 
-    fn is_valid(&self) -> bool {
-        let request = self.latest_request.lock();
-        match (&self.certificate, &self.tokens, &request.authorization) {
-            _ if request.checked_stream.strong_count() > 0 => true,
+    /// False once the connection's own credential has ended. This also works after it has closed.
+    pub(crate) fn has_credential(&self) -> bool {
+        match (&self.certificate, &self.tokens, &self.latest_request.lock().authorization) {
             (Some(certificate), ..) => certificate.is_valid(),
             (None, Some(tokens), Some(header)) => tokens.last_read().accepts(header.as_bytes()),
             _ => true,

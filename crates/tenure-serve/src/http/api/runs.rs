@@ -9,7 +9,7 @@
 //! **The run has no lock of its own,** because its whole scheduler runs under one election. The client sends
 //! `POST .../runs` when the work has ended: [`add`].
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use hyper::Response;
 use serde_json::{Value, json};
@@ -28,6 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::state::ServerState;
 use crate::http::{
+    access::ConnectionAccess,
     candidate::{
         CandidateKey, StartPriority, WITHDRAW_TIMEOUT, choose_ttl,
         run_result::{FIRST_ATTEMPT, JobOptions, find_run, read_result},
@@ -99,6 +100,7 @@ pub(super) fn watch_for_loss(
     state: &ServerState,
     (election, id): (&str, &str),
     target: &RequestTarget,
+    access: &Arc<ConnectionAccess>,
 ) -> Result<Response<Body>, Problem> {
     let permit = state.candidates.admission.reserve_capacity()?;
     let CandidateKey { election, id } = CandidateKey::parse(election, id)?;
@@ -108,12 +110,17 @@ pub(super) fn watch_for_loss(
     let slot = target.text("slot").unwrap_or_default();
     let run = Run::start(slot, FIRST_ATTEMPT, id.as_str(), token, clock::wall_time());
     let (mut lines, response) = JsonLinesWriter::new();
+    let access = Arc::clone(access);
     tokio::spawn(async move {
         loop {
             lines.send(&json!({ "event": "waits" }));
             if timeout(KEEPALIVE_INTERVAL, lines.wait_for_disconnect()).await.is_ok() {
                 break;
             }
+        }
+        // This port closes the connection when its credential ends, which says nothing about the run.
+        if !access.has_credential() {
+            return;
         }
         let run = run.finish(RunResult::Lost, clock::wall_time());
         let recorded = timeout(STORE_TIMEOUT, async {

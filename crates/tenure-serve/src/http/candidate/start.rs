@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use hyper::Response;
 use tenure::{
     Campaign, Leadership,
-    internal::{CandidateExt, Ticket},
+    internal::{CandidateExt, ElectorExt, Ticket},
 };
 use tenure_core::backend::Queueing;
 use tenure_quorum::clock;
@@ -91,6 +91,7 @@ async fn start(
         status.wants_ticket = candidate.request.checks.is_some_and(|checks| checks.wants_ticket);
         // The client could not send a check before its response started, so its silence counts from here.
         status.last_check_at = clock::moment();
+        status.last_check_access = Some(Arc::clone(&access));
     });
     candidate.checked_stream = candidate.terms.hang_timeout.map(|_| access.leave_to_checks());
     Ok(Started { candidate, campaign, leadership })
@@ -158,7 +159,8 @@ async fn wait_until_started(
         if candidate.request.ticket().is_none() {
             candidate.shared.pending_withdrawals.spawn(campaign, candidate.elector.clone());
         }
-        return Err(CandidateError::StoreTimedOut);
+        let outage = candidate.elector.outage();
+        return Err(outage.map_or(CandidateError::StoreTimedOut, CandidateError::Outage));
     };
     let leadership = response?;
     candidate.registration().update(|status| status.flags.is_elected_or_queued = true);
