@@ -196,7 +196,7 @@ export class HttpPort implements Port {
     const path = candidatePath(candidate, query, '/result');
     const response = await this.#open({ method: 'PUT', path, signal, isStream: true });
     response.socket.unref();
-    await finished(response.resume());
+    await finished(response.resume()).catch(() => {});
   }
 
   async view(election: string, signal: AbortSignal): Promise<View> {

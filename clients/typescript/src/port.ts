@@ -48,7 +48,10 @@ export interface Port {
   release(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void>;
   /** Without a token, the run took place under another election. */
   report?(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void>;
-  /** The run counts as lost if the signal is aborted, or this process ends, before its result is recorded. */
+  /**
+   * The run counts as lost if the signal is aborted, or this process ends, before its result is recorded.
+   * Resolves when the watch has ended, and rejects if it could not start.
+   */
   watchRun?(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void>;
   view(election: string, signal: AbortSignal): Promise<View>;
   /** The current state of the election, then its events. A keepalive is null. */

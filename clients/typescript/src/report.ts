@@ -12,6 +12,7 @@ import { now, sleep, withTimeout } from './time.js';
 const TIMEOUT_MS = 6000;
 /** How long a caller waits for retries. Later ones keep no process alive. */
 const MAX_RETRY_WAIT_MS = 5000;
+const REWATCH_DELAY_MS = 250;
 const MAX_ERROR_LENGTH = 200;
 
 export interface RunReport extends DeadlineOptions {
@@ -49,7 +50,9 @@ export async function sendReport(election: string, run: Query, deadline: Deadlin
 /** Has a port record the run as lost if `signal` is aborted, or this process ends, before there is a result. */
 export async function watchRun(election: string, run: Query, signal: AbortSignal, options: ConnectOptions) {
   for (const port of new PortSelector(options, true).inOrder) {
-    await port.watchRun?.({ election, id: defaultId() }, run, signal).catch(() => {});
+    // A port closes the connection when its credential ends. The next one has the present credential.
+    const watch = () => port.watchRun?.({ election, id: defaultId() }, run, signal).then(() => !signal.aborted);
+    while (await watch()?.catch(() => false)) await delay(REWATCH_DELAY_MS, null, { ref: false });
   }
 }
 
