@@ -13,7 +13,8 @@ use crate::{certificates::ClientCertificate, revocation::Revocation};
 ///
 /// A candidate's stream is the exception. It can last for months, so a rotation would stop every
 /// leader. Such a stream instead lasts while the candidate's checks arrive, which need a valid
-/// credential like any other request.
+/// credential like any other request. Its hang timeout is not shortened: a leader whose work blocks
+/// its process throughout a rotation cannot show the new credential yet.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionAccess {
     certificate: Option<ClientCertificate>,
@@ -70,7 +71,7 @@ impl ConnectionAccess {
         self.revocation.wait(|| is_checked() || self.has_credential()).await;
     }
 
-    /// False once the connection's own credential has ended. This also works after it has closed.
+    /// False once the connection's own credential has ended.
     pub(crate) fn has_credential(&self) -> bool {
         match (&self.certificate, &self.tokens, &self.latest_request.lock().authorization) {
             (Some(certificate), ..) => certificate.is_valid(),

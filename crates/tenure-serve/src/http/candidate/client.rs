@@ -1,6 +1,6 @@
 //! Notices that a candidate's client has exited, in any of the ways in which it can.
 
-use std::{future::pending, time::Duration};
+use std::future::pending;
 
 use tenure_core::Moment;
 use tenure_quorum::clock;
@@ -8,10 +8,6 @@ use tokio::time::sleep;
 
 use super::{state::Candidate, timing::POLL_INTERVAL};
 use crate::http::wire::JsonLinesWriter;
-
-/// A client chooses its own hang timeout, and could keep its tenure for a day after its credential has ended.
-/// So once the credential of its last check has ended, the timeout is at most this, or a lease.
-const MAX_HANG_WITHOUT_CREDENTIAL: Duration = Duration::from_secs(30);
 
 /// How a client has stopped using its connection. Only the first two prove that its work has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,20 +62,16 @@ async fn wait_until_checks_stop(candidate: &Candidate) {
     // the hang timeout is a lease shorter, but at least half a lease. A client that was only slow can resume.
     // With a lease of 5 s, a hang timeout of 30 s becomes 25 s, and one of 5 s becomes 2.5 s.
     let ttl = candidate.terms.ttl.get();
-    let with_ticket = |limit: Duration| limit.saturating_sub(ttl).max(ttl / 2);
-    let without_credential = hang_timeout.min(MAX_HANG_WITHOUT_CREDENTIAL.max(ttl));
+    let limit_with_ticket = hang_timeout.saturating_sub(ttl).max(ttl / 2);
     loop {
         let remaining = {
             let status = candidate.registration().status();
-            let has_credential =
-                status.last_check_access.as_ref().is_none_or(|access| access.has_credential());
-            let limit = if has_credential { hang_timeout } else { without_credential };
-            let limit = if status.ticket.is_some() { with_ticket(limit) } else { limit };
+            let limit = if status.ticket.is_some() { limit_with_ticket } else { hang_timeout };
             limit.checked_sub(clock::moment().since(status.last_check_at))
         };
         let Some(remaining) = remaining else { return };
-        // The limit may fall during this sleep, so it must not exceed the shortest one.
-        sleep(remaining.min(with_ticket(without_credential)).max(POLL_INTERVAL)).await;
+        // The client may get a ticket during this sleep, so it must not exceed the shorter limit.
+        sleep(remaining.min(limit_with_ticket).max(POLL_INTERVAL)).await;
     }
 }
 

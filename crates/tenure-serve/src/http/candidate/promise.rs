@@ -3,7 +3,7 @@
 //! The client cannot see its lease, because this port renews it. So each check gets a *promise*: the tenure
 //! will not be released before this deadline. `ending.rs` keeps the promise.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tenure::internal::{LeadExt, Ticket};
@@ -14,7 +14,7 @@ use tenure_core::{
 use tenure_quorum::clock;
 
 use super::registration::Registration;
-use crate::{http::access::ConnectionAccess, json::millis};
+use crate::json::millis;
 
 #[derive(Debug)]
 pub(super) struct Promise {
@@ -27,15 +27,9 @@ pub(super) struct Promise {
 impl Registration {
     /// Handles a check. A leader that reports with it that it has crashed gets no more time. A standby has no
     /// work that could have failed, so its report counts for nothing.
-    pub(crate) fn check(
-        &self,
-        access: &Arc<ConnectionAccess>,
-        has_crashed: bool,
-        drift: Drift,
-    ) -> Value {
+    pub(crate) fn check(&self, has_crashed: bool, drift: Drift) -> Value {
         self.update(|status| {
             status.last_check_at = clock::moment();
-            status.last_check_access = Some(Arc::clone(access));
             if has_crashed && status.lead().is_some() && !status.flags.has_crashed {
                 status.flags.has_crashed = true;
                 status.crashed_at = status.last_check_at;

@@ -4,7 +4,7 @@
 //! [`Registration`] by its id and change its [`Status`], while the candidate's task waits for its [`Flags`]. A
 //! shutdown reaches the candidate in the same way.
 
-use std::{ops::Deref, sync::Arc};
+use std::ops::Deref;
 
 use parking_lot::Mutex;
 use tenure::{Lead, internal::Ticket};
@@ -12,7 +12,7 @@ use tenure_core::{Moment, Token};
 use tokio::sync::Notify;
 
 use super::{error::CandidateError, request::CandidateKey, run_result::ReportedResult};
-use crate::http::access::{ConnectionAccess, Process};
+use crate::http::access::Process;
 
 /// One candidate's entry in the registry.
 #[derive(Debug)]
@@ -67,8 +67,6 @@ pub(super) struct Status {
     /// What the client reported with its release.
     pub(super) result: Option<ReportedResult>,
     pub(super) last_check_at: Moment,
-    /// The access with which the last check was sent, or before the first one, the campaign.
-    pub(super) last_check_access: Option<Arc<ConnectionAccess>>,
     /// When the client first reported a crash, if [`Flags::has_crashed`] is set.
     pub(super) crashed_at: Moment,
     /// The latest deadline that the client was promised.
