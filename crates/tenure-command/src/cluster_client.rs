@@ -393,7 +393,8 @@ pub fn no_quorum_failure(reason: &str) -> Failure {
 }
 
 fn denied_failure(reason: &str) -> Failure {
-    Failure::new(Exit::Denied, "the node refused the request", reason, "change the request")
+    let next = "change the request, or who sends it";
+    Failure::new(Exit::Denied, "the node refused the request", reason, next)
 }
 
 /// The failure for a response of the wrong type.
