@@ -136,6 +136,8 @@ interface Request {
   /** A streaming response gets a dedicated connection. */
   isStream?: boolean;
   isWrite?: boolean;
+  /** Its dedicated connection keeps no process alive. */
+  isBackground?: boolean;
 }
 
 export class HttpPort implements Port {
@@ -194,8 +196,7 @@ export class HttpPort implements Port {
   async watchRun(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void> {
     this.#readFiles();
     const path = candidatePath(candidate, query, '/result');
-    const response = await this.#open({ method: 'PUT', path, signal, isStream: true });
-    response.socket.unref();
+    const response = await this.#open({ method: 'PUT', path, signal, isStream: true, isBackground: true });
     await finished(response.resume()).catch(() => {});
   }
 
@@ -236,7 +237,7 @@ export class HttpPort implements Port {
   }
 
   #send(options: Request): Promise<http.IncomingMessage> {
-    const { method, path, signal, isStream, isWrite } = options;
+    const { method, path, signal, isStream, isWrite, isBackground } = options;
     const body = method === 'POST' ? '{}' : undefined;
     return new Promise((resolve, reject) => {
       signal.throwIfAborted();
@@ -254,6 +255,7 @@ export class HttpPort implements Port {
         request.destroy();
       });
       let hasResponse = false;
+      if (isBackground) request.on('socket', (socket) => socket.unref());
       request.on('close', cancel);
       request.on('response', (response) => {
         hasResponse = true;

@@ -6,6 +6,7 @@ import { X509Certificate } from 'node:crypto';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { readFileSync, writeFileSync } from 'node:fs';
 import type { ClientRequest } from 'node:http';
+import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { it } from 'node:test';
 import type { TLSSocket } from 'node:tls';
@@ -70,4 +71,14 @@ it('a run of node-cron is recorded as lost if its process dies after a rotation'
   assert.doesNotMatch(await get('/v1/jobs/nightly'), /"lost"/);
   child.process.kill('SIGKILL');
   await until('the loss', async () => (await get('/v1/jobs/nightly')).includes('"lost"'));
+});
+
+it('a watch that gets no response keeps no process alive', async (t) => {
+  const address = await freeAddress();
+  const silent = createServer((socket) => socket.resume()).listen(Number(address.split(':')[1]), '127.0.0.1');
+  t.after(() => silent.close());
+  const source = `
+    import { watchRun } from './dist/report.js';
+    void watchRun('e', { token: 1n }, new AbortController().signal, { url: 'http://${address}' });`;
+  await Child.of(t, source).expectExit(0);
 });
