@@ -348,6 +348,49 @@ fn candidate_lasts_while_its_checks_have_a_valid_token() {
     assert_eq!(check("rotated", KEPT_TOKEN).ok()["token"], token);
 }
 
+/// Regression: a client that may hang for an hour was elected long after its token had been removed.
+#[test]
+fn nobody_is_elected_with_a_removed_token() {
+    let dir = tempfile::tempdir().unwrap();
+    let tokens = dir.path().join("tokens");
+    fs::write(&tokens, format!("{KEPT_TOKEN}\n{REMOVED_TOKEN}\n")).unwrap();
+    let flags = format!("--http=127.0.0.1:0 --http-token-file={}", tokens.display());
+    let cluster = ClusterSpec::new(1).without_candidates().with_args(&flags).start();
+    let web = HttpClient::of(&cluster, "n1");
+    let headers =
+        |token| format!("Authorization: Bearer {token}\r\nContent-Type: application/json\r\n");
+    let check = |(election, id), token| {
+        let request = format!("POST /v1/elections/{election}/candidates/{id}/check");
+        web.request(&request, &headers(token), "")
+    };
+    let contend = |(election, id), token| {
+        let query = "checks=true&ttl_ms=5000&ends=process&hang_ms=3600000";
+        let request = format!("PUT /v1/elections/{election}/candidates/{id}?{query}");
+        let stream = web.send(&request, &headers(token), "");
+        stream.peek(&mut [0]).unwrap();
+        stream
+    };
+    let mut evicted = contend(("e", "evicted"), REMOVED_TOKEN);
+    let mut outdated = contend(("e", "outdated"), REMOVED_TOKEN);
+    let mut rotated = contend(("e", "rotated"), REMOVED_TOKEN);
+    let _leader = contend(("held", "leader"), KEPT_TOKEN);
+    let mut never_elected = contend(("held", "standby"), REMOVED_TOKEN);
+
+    fs::write(&tokens, KEPT_TOKEN).unwrap();
+    assert!(poll(|| (check(("e", "none"), REMOVED_TOKEN).status == 401).then_some(())).is_some());
+    check(("e", "rotated"), KEPT_TOKEN).ok();
+    cluster.tenure("evict e --yes").ok();
+    let leads = || check(("e", "rotated"), KEPT_TOKEN).ok()["leads"] == true;
+    assert!(poll(|| leads().then_some(())).is_some());
+    assert!(poll(|| is_closed(&mut outdated).then_some(())).is_some());
+    assert!(!is_closed(&mut rotated));
+
+    let have_left = tenure_test_support::poll(Duration::from_mins(1), Duration::from_secs(1), || {
+        (is_closed(&mut evicted) && is_closed(&mut never_elected)).then_some(())
+    });
+    assert!(have_left.is_some());
+}
+
 /// Regression: a rotation recorded every run as lost that had outlasted its lock.
 #[test]
 fn run_is_lost_when_its_client_disconnects_but_not_when_its_token_is_removed() {

@@ -100,7 +100,9 @@ fn dashboard_shows_failover_and_works_by_keyboard() {
         browser.wait_for_text(text);
         browser.wait_until("document.documentElement.scrollWidth <= innerWidth");
     }
-    assert!(browser.errors().is_empty(), "{:?}", browser.errors());
+    // A read gets 503 while the quorum replaces its leader, which may be the node that was killed.
+    let errors = browser.errors().iter().filter(|error| !error.contains("a status of 503"));
+    assert_eq!(errors.collect::<Vec<_>>(), Vec::<&String>::new());
 }
 
 /// The table rows, each as its name and CSS class.

@@ -199,14 +199,18 @@ impl ZooKeeper {
         self.wait_ready(index)
     }
 
-    /// Like [`Self::restart`], with these lines for its `zoo.cfg` in place of the earlier ones.
+    /// Like [`Self::restart`], with these lines for its `zoo.cfg` in place of the earlier ones. Also
+    /// waits for the other running servers, which stop serving while they lack a quorum.
     ///
     /// # Errors
-    /// When it does not become ready.
+    /// When one does not become ready.
     pub fn restart_with(&mut self, index: usize, settings: &str) -> io::Result<()> {
         settings.clone_into(&mut self.extra_settings);
         self.configure(index)?;
-        self.restart(index)
+        self.restart(index)?;
+        let running: Vec<_> =
+            (0..self.servers.len()).filter(|other| self.servers[*other].is_some()).collect();
+        running.into_iter().try_for_each(|other| self.wait_ready(other))
     }
 
     /// Kills a server, and deletes its snapshots and logs.

@@ -13,11 +13,11 @@ use crate::{certificates::ClientCertificate, revocation::Revocation};
 ///
 /// A candidate's stream is the exception. It can last for months, so a rotation would stop every
 /// leader. Such a stream instead lasts while the candidate's checks arrive, which need a valid
-/// credential like any other request. Its hang timeout is not shortened: a leader whose work blocks
-/// its process throughout a rotation cannot show the new credential yet.
+/// credential like any other request. A leader's hang timeout is not shortened: if its work blocks
+/// its process throughout a rotation, it cannot show the new credential yet.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionAccess {
-    certificate: Option<ClientCertificate>,
+    certificate: Option<Arc<ClientCertificate>>,
     tokens: Option<Arc<TokenFile>>,
     latest_request: Mutex<LatestRequest>,
     revocation: Revocation,
@@ -28,6 +28,26 @@ struct LatestRequest {
     authorization: Option<HeaderValue>,
     /// Alive while the response is the stream of a candidate that must send checks.
     checked_stream: Weak<()>,
+}
+
+/// What admitted one request.
+#[derive(Debug, Default)]
+pub(crate) enum Credential {
+    /// The request needed none.
+    #[default]
+    None,
+    Certificate(Arc<ClientCertificate>),
+    Token(Arc<TokenFile>, HeaderValue),
+}
+
+impl Credential {
+    pub(crate) fn has_ended(&self) -> bool {
+        match self {
+            Self::None => false,
+            Self::Certificate(certificate) => !certificate.is_valid(),
+            Self::Token(tokens, header) => !tokens.last_read().accepts(header.as_bytes()),
+        }
+    }
 }
 
 /// Keeps a connection open although its own credential has ended.
@@ -41,7 +61,7 @@ impl ConnectionAccess {
         certificate: Option<ClientCertificate>,
         tokens: Option<Arc<TokenFile>>,
     ) -> Self {
-        Self { certificate, tokens, ..Self::default() }
+        Self { certificate: certificate.map(Arc::new), tokens, ..Self::default() }
     }
 
     /// Notes the credential of a request. Never returns if the certificate is no longer valid.
@@ -68,15 +88,17 @@ impl ConnectionAccess {
             return std::future::pending().await;
         }
         let is_checked = || self.latest_request.lock().checked_stream.strong_count() > 0;
-        self.revocation.wait(|| is_checked() || self.has_credential()).await;
+        self.revocation.wait(|| is_checked() || !self.credential().has_ended()).await;
     }
 
-    /// False once the connection's own credential has ended.
-    pub(crate) fn has_credential(&self) -> bool {
+    /// The credential of the latest request.
+    pub(crate) fn credential(&self) -> Credential {
         match (&self.certificate, &self.tokens, &self.latest_request.lock().authorization) {
-            (Some(certificate), ..) => certificate.is_valid(),
-            (None, Some(tokens), Some(header)) => tokens.last_read().accepts(header.as_bytes()),
-            _ => true,
+            (Some(certificate), ..) => Credential::Certificate(Arc::clone(certificate)),
+            (None, Some(tokens), Some(header)) => {
+                Credential::Token(Arc::clone(tokens), header.clone())
+            }
+            _ => Credential::None,
         }
     }
 }

@@ -8,6 +8,6 @@ mod token_file;
 
 pub(super) use auth::authorize;
 pub(super) use caller::{Caller, CertificateName};
-pub(super) use connection::{CheckedStream, ConnectionAccess};
+pub(super) use connection::{CheckedStream, ConnectionAccess, Credential};
 pub(super) use process::{ClaimedProcess, Process};
 pub(super) use token_file::TokenFile;

@@ -133,7 +133,7 @@ async fn route(
                 ("PUT", []) => {
                     return candidates::contend(state, names, target, caller, access).await;
                 }
-                ("POST", ["check"]) => candidates::check(state, names, target)?,
+                ("POST", ["check"]) => candidates::check(state, names, target, access)?,
                 ("DELETE", []) => candidates::release(state, names, target).await?,
                 ("POST", ["result"]) => runs::report_late(reader, names, target).await?,
                 ("PUT", ["result"]) => return runs::watch_for_loss(state, names, target, access),

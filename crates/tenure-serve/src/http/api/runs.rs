@@ -119,7 +119,7 @@ pub(super) fn watch_for_loss(
             }
         }
         // This port closes the connection when its credential ends, which says nothing about the run.
-        if !access.has_credential() {
+        if access.credential().has_ended() {
             return;
         }
         let run = run.finish(RunResult::Lost, clock::wall_time());

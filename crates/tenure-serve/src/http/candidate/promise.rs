@@ -14,7 +14,7 @@ use tenure_core::{
 use tenure_quorum::clock;
 
 use super::registration::Registration;
-use crate::json::millis;
+use crate::{http::access::Credential, json::millis};
 
 #[derive(Debug)]
 pub(super) struct Promise {
@@ -27,9 +27,15 @@ pub(super) struct Promise {
 impl Registration {
     /// Handles a check. A leader that reports with it that it has crashed gets no more time. A standby has no
     /// work that could have failed, so its report counts for nothing.
-    pub(crate) fn check(&self, has_crashed: bool, drift: Drift) -> Value {
+    pub(crate) fn check(
+        &self,
+        credential: Credential,
+        has_crashed: bool,
+        drift: Drift,
+    ) -> Value {
         self.update(|status| {
             status.last_check_at = clock::moment();
+            status.credential = credential;
             if has_crashed && status.lead().is_some() && !status.flags.has_crashed {
                 status.flags.has_crashed = true;
                 status.crashed_at = status.last_check_at;

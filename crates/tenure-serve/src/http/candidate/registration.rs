@@ -12,7 +12,7 @@ use tenure_core::{Moment, Token};
 use tokio::sync::Notify;
 
 use super::{error::CandidateError, request::CandidateKey, run_result::ReportedResult};
-use crate::http::access::Process;
+use crate::http::access::{Credential, Process};
 
 /// One candidate's entry in the registry.
 #[derive(Debug)]
@@ -67,6 +67,8 @@ pub(super) struct Status {
     /// What the client reported with its release.
     pub(super) result: Option<ReportedResult>,
     pub(super) last_check_at: Moment,
+    /// The credential of the last check, or before the first one, of the campaign.
+    pub(super) credential: Credential,
     /// When the client first reported a crash, if [`Flags::has_crashed`] is set.
     pub(super) crashed_at: Moment,
     /// The latest deadline that the client was promised.

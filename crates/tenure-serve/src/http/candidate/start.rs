@@ -91,6 +91,7 @@ async fn start(
         status.wants_ticket = candidate.request.checks.is_some_and(|checks| checks.wants_ticket);
         // The client could not send a check before its response started, so its silence counts from here.
         status.last_check_at = clock::moment();
+        status.credential = access.credential();
     });
     candidate.checked_stream = candidate.terms.hang_timeout.map(|_| access.leave_to_checks());
     Ok(Started { candidate, campaign, leadership })

@@ -6,7 +6,7 @@ use std::{pin::pin, time::Duration};
 use serde_json::{Value, json};
 use tenure::{Campaign, Leadership, internal::ElectorExt};
 use tenure_core::Moment;
-use tenure_quorum::transport::this_host;
+use tenure_quorum::{clock, transport::this_host};
 use tokio::time::{interval, sleep, timeout};
 
 use super::{
@@ -27,6 +27,9 @@ const SUCCESSOR_WAIT_SHARE: f64 = 3.0 / 4.0;
 /// A waiting client is sent to another port after this many failed pings in a row, a lease apart. A
 /// single one can fail while the quorum changes its leader.
 const MAX_FAILED_PINGS: u32 = 2;
+/// How long after its last check a waiting client may take to show a new credential. It chooses its own
+/// hang timeout, which may be a day.
+const MAX_WAIT_WITHOUT_CREDENTIAL: Duration = Duration::from_secs(30);
 /// How long a slow client gets to read its last lines. The candidate holds nothing else by then.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -141,6 +144,9 @@ fn first_line(candidate: &Candidate, campaign: &Campaign, promise_from: Option<M
 }
 
 /// `Waiting`: returns `None` if the candidate has to leave instead.
+///
+/// A tenure begins only while the credential of the client's last check is valid. A client that is in the
+/// middle of a rotation has no work to lose yet, and contends again with its new credential.
 async fn wait_for_election(
     candidate: &Candidate,
     campaign: &mut Campaign,
@@ -155,15 +161,25 @@ async fn wait_for_election(
                 if let Err(error) = &elected {
                     lines.send(&json!({ "event": "refused", "why": error.to_string() }));
                 }
-                return elected.ok();
+                let has_credential = !candidate.registration().status().credential.has_ended();
+                return elected.ok().filter(|_| has_credential);
             }
             _ = client::wait_for_exit(candidate, lines) => return None,
             // This port cannot get the candidate elected, but another one may.
             () = &mut outage, if candidate.request.fails_over() => return None,
             _ = keepalive.tick() => {}
         }
+        if has_outstayed_credential(candidate) {
+            return None;
+        }
         lines.send(&json!({ "event": "waits", "position": campaign.position() }));
     }
+}
+
+fn has_outstayed_credential(candidate: &Candidate) -> bool {
+    let status = candidate.registration().status();
+    clock::moment().since(status.last_check_at) > MAX_WAIT_WITHOUT_CREDENTIAL
+        && status.credential.has_ended()
 }
 
 async fn wait_for_outage(candidate: &Candidate) {
