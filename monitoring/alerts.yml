@@ -115,6 +115,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has rejected its new crontab"
           description: "It still runs the previous jobs, and would not start again. Correct the lines that it logged, and reload the file. Only a scrape of tenure cron --http raises this alert. See the errors: tenure cron FILE --dry-run"
+      - alert: CrontabWaiting
+        expr: max by (job) (tenure_cron_waiting or tenure_election_condition{condition="crontab_waiting"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A crontab in {{ $labels.job }} has waited for ten minutes to take over"
+          description: "Its new unnamed entries do not run. Stop the schedulers of the other version, or resume the paused prefix. Give different crontabs different names. See which: tenure check --all"
       - alert: ServiceRestarting
         # A single crash counts for one minute, so it does not fire. The range spans the handovers of a crash loop.
         expr: max by (job, election) (max_over_time(tenure_service_restarting[1m])) == 1
@@ -138,7 +145,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.election }} runs both with and without --partitions"
-          description: "The two forms do not exclude each other, so the work is done twice (see docs/partitions.md). Stop all instances of one: tenure status {{ $labels.election }}"
+          description: "An instance of 0.1.11 or a client library does not wait for the other form, so the work is done twice (see docs/partitions.md). Stop all instances of one: tenure status {{ $labels.election }}"
       - alert: JobsNotWatched
         expr: max by (job) (tenure_jobs_left_out or tenure_job_last_result{result="unreadable"}) == 1
         for: 10m

@@ -556,7 +556,21 @@ tests:
     input_series:
       - {series: 'tenure_cron_last_reload_successful{job="t", instance="a"}', values: '1 0x10'}
       - {series: 'tenure_cron_last_reload_successful{job="t", instance="b"}', values: '1 0 1x10'}
+      - {series: 'tenure_cron_waiting{job="t", instance="a"}', values: '0x11'}
+      - {series: 'tenure_cron_waiting{job="cron", instance="c"}', values: '1x11'}
+      - {series: 'tenure_election_condition{job="agent", election="shop/crontab/waiting", condition="crontab_waiting"}', values: '1x11'}
     alert_rule_test:
+      - eval_time: 2m
+        alertname: CrontabWaiting
+        exp_alerts:
+          - exp_labels: {severity: warning, job: cron}
+            exp_annotations:
+              summary: A crontab in cron has waited for ten minutes to take over
+              description: &crontab_waiting "Its new unnamed entries do not run. Stop the schedulers of the other version, or resume the paused prefix. Give different crontabs different names. See which: tenure check --all"
+          - exp_labels: {severity: warning, job: agent}
+            exp_annotations:
+              summary: A crontab in agent has waited for ten minutes to take over
+              description: *crontab_waiting
       - eval_time: 2m
         alertname: CrontabRejected
         exp_alerts:

@@ -19,9 +19,9 @@ use crate::command::Command;
 /// Tenure elects one leader per election and replaces it when it dies. Start with `tenure dev`,
 /// which runs a cluster on this machine. `tenure explain WORD` explains any term in its output.
 ///
-/// --url, --dir or /etc/tenure/client.env says where the elections are. Without them, `tenure run`
-/// and `tenure lock` elect among your processes on this machine, using files. Other commands look
-/// there first, then in a running `tenure dev`, and print where they looked.
+/// --url, --dir or /etc/tenure/client.env says where the elections are. `tenure run`, `lock` and
+/// `cron` need one of them; the URL file:// elects among your processes on this machine. Other
+/// commands look there first, then in a running `tenure dev`, and print where they looked.
 #[derive(Debug, Parser)]
 #[command(
     name = "tenure",

@@ -50,7 +50,7 @@ fn main() -> ExitCode {
             "--url is empty",
             "--url says where the election is; without it each host would elect its own leader. \
              Perhaps a variable in the command line is not set",
-            "give a URL, or omit --url to elect among the processes of this machine",
+            "give a URL; file:// elects among your processes on this machine",
         ));
         return match cli.command {
             command::Command::Check(_) => {

@@ -47,7 +47,7 @@ pub fn directory_source(global: &GlobalArgs) -> Option<&'static str> {
 
 /// Fills in the file's defaults, unless a flag or variable names a URL or a directory.
 pub fn apply(global: &mut GlobalArgs) -> Result<(), clap::Error> {
-    if global.url.is_some() || directory_source(global).is_some() {
+    if global.url.is_some() || global.has_local_url || directory_source(global).is_some() {
         return Ok(());
     }
     let path = args::dir_from_env(PATH_VAR).unwrap_or_else(|| DEFAULT_PATH.into());
@@ -66,6 +66,7 @@ pub fn apply(global: &mut GlobalArgs) -> Result<(), clap::Error> {
     let Some(text) = text else { return Ok(()) };
     let (url, certs) = parse(&text).map_err(to_error)?;
     global.url = Some(url);
+    global.take_local_url();
     global.certs = global.certs.take().or_else(|| certs.clone());
     APPLIED.get_or_init(|| ClientEnv { path, certs });
     Ok(())

@@ -11,12 +11,15 @@ use crate::args;
 /// Default request timeout.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Names this user's default directory on this machine.
+pub const LOCAL_URL: &str = "file://";
+
 /// Flags of every command.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct GlobalArgs {
-    /// Where the elections are: tenure://HOST:PORT[,HOST:PORT...], file:///DIR, or another store
-    /// [default: this machine] [env: TENURE_URL=]
+    /// Where the elections are: tenure://HOST:PORT[,HOST:PORT...], postgres://..., another store, or
+    /// file:// for this machine alone [env: TENURE_URL=]
     // clap would print the variable's value, which may contain a password.
     #[arg(short, long, env = "TENURE_URL", hide_env = true, value_name = "URL", global = true)]
     pub url: Option<StoreUrl>,
@@ -63,6 +66,9 @@ pub struct GlobalArgs {
     /// `--url` was given without a value.
     #[arg(skip)]
     pub lacks_url: bool,
+    /// The URL was `file://`. It selects what no URL does, and allows work to be elected there.
+    #[arg(skip)]
+    pub has_local_url: bool,
     /// `--dir` was given, but another option overrides it.
     #[arg(skip)]
     pub idle_dir: bool,
@@ -74,6 +80,11 @@ impl GlobalArgs {
         self.dir = self.dir.or_else(|| args::dir_from_env("TENURE_DIR"));
         self.url = self.url.filter(|url| !url.is_empty());
         self
+    }
+
+    /// Replaces the URL `file://` with [`Self::has_local_url`].
+    pub(crate) fn take_local_url(&mut self) {
+        self.has_local_url |= self.url.take_if(|url| url.expose() == LOCAL_URL).is_some();
     }
 
     /// Warns if an explicit `--dir` is overridden.

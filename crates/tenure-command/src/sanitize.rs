@@ -16,7 +16,10 @@ use clap::{
 
 use tenure_core::backend::StoreUrl;
 
-use crate::{args::trimmed, global::GlobalArgs};
+use crate::{
+    args::trimmed,
+    global::{GlobalArgs, LOCAL_URL},
+};
 
 /// Variables that determine where an election is held.
 const TARGET_VARS: [&str; 5] =
@@ -213,10 +216,11 @@ pub fn sanitize_target(
     if let Some(url) = &global.url {
         let text = clean_value("--url (or TENURE_URL)", url.expose())?;
         // Check now: the URL is rebuilt from its text below, which would hide the error.
-        if url.scheme() == "file" {
+        if url.scheme() == "file" && text != LOCAL_URL {
             url.check().map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, error))?;
         }
         global.url = Some(StoreUrl::from(text));
+        global.take_local_url();
     }
     if let Some(dir) = &global.dir {
         global.dir = Some(clean_path("--dir", dir)?);

@@ -2,9 +2,10 @@
 //! commands.
 //!
 //! `--url` and `--dir` (or `TENURE_URL`, `TENURE_DIR`) select the target, or else the
-//! [machine's defaults](crate::client_env). Without them, the election is local to this host and user:
+//! [machine's defaults](crate::client_env). Without them, or with the URL `file://`, the election is local to
+//! this host and user:
 //!
-//! - `tenure run` and `tenure lock` always use [`files`], even while `tenure dev` is running:
+//! - `tenure run` and `tenure lock` [need that URL](require_named_store). They use [`files`], even while `tenure dev` is running:
 //!   jobs started before it use them too, and two targets would mean two leaders;
 //! - `tenure campaign` and operator commands use the running `tenure dev` cluster;
 //! - read-only commands use the files if the election has a leader there, else the `tenure dev`
@@ -95,6 +96,24 @@ fn choose(presence: Presence) -> Option<LocalTarget> {
 /// Whether the command line selects a target.
 pub fn is_explicit(global: &GlobalArgs) -> bool {
     global.url.is_some() || global.dir.is_some()
+}
+
+/// Refuses work for which nobody has named a store. Cron, `sudo` and systemd drop a shell's `TENURE_URL`, and
+/// each machine would then elect its own leader.
+pub fn require_named_store(global: &GlobalArgs) -> CliResult<()> {
+    if is_explicit(global) || global.has_local_url || files::dir_from_env().is_some() {
+        return Ok(());
+    }
+    let cluster = local_cluster_flag(global)
+        .map(|flag| format!("\n{flag}   to use the cluster on this machine"));
+    let advice = "set one of these in the environment, or in /etc/tenure/client.env:\n\
+         TENURE_URL=postgres://...   or another store, the same on all machines\n\
+         TENURE_URL=file://          to elect only among this user's processes on this machine";
+    Err(Failure::usage(
+        "no store is named",
+        "without one, every machine would do the work; cron, sudo and systemd do not pass on your shell's TENURE_URL",
+        advice.to_owned() + &cluster.unwrap_or_default(),
+    ))
 }
 
 /// The `--url` value, unless it names a quorum of Tenure nodes.

@@ -18,6 +18,7 @@
 
 extern crate alloc;
 
+mod agreement;
 pub mod backend;
 mod backoff;
 mod by_name;
@@ -39,6 +40,7 @@ pub mod timing;
 mod view;
 pub mod work;
 
+pub use agreement::Agreement;
 pub use backoff::Backoff;
 pub use by_name::ByName;
 pub use identity::{ClusterId, Incarnation, NodeId, RequestId, SessionId};

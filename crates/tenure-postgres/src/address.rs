@@ -32,7 +32,7 @@ const SOCKET_DIRS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
 
 /// Parameters that tune other clients' pools, timeouts and statement caches. None of them selects a
 /// server or secures a connection, so an application's URL may keep them.
-const OTHER_CLIENTS: [&str; 6] = [
+const OTHER_CLIENTS: [&str; 7] = [
     // Prisma
     "connection_limit pool_timeout socket_timeout statement_cache_size max_connection_lifetime \
      max_idle_connection_lifetime",
@@ -48,6 +48,8 @@ const OTHER_CLIENTS: [&str; 6] = [
      preparedStatementCacheQueries reWriteBatchedInserts stringtype",
     // sqlx, SQLAlchemy, Django and Ecto
     "statement-cache-capacity prepared_statement_cache_size conn_max_age pool_size",
+    // Doctrine
+    "serverVersion charset",
     // Supabase on Vercel
     "supa workaround",
 ];
@@ -175,7 +177,8 @@ impl RawParameters {
             }
             _ => {
                 let pair = format!("{name}={} ", quoted(value));
-                parse_config(&pair)?;
+                parse_config(&pair)
+                    .map_err(|error| format!("correct or remove a parameter: {error}"))?;
                 self.passthrough.push_str(&pair);
             }
         }

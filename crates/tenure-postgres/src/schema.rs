@@ -134,6 +134,7 @@ impl<'a> Tables<'a> {
         let rows = connection.query(&dialer.sql.heartbeat_with_lineage, &[], dialer.timeout).await;
         rows.map_err(|error| dialer.to_connect_error(error))?;
         if !dialer.settings.migrate {
+            self.check_only_place()?;
             return Err(self.missing_tables_error());
         }
         let has_candidates = self.check_activity().await?;
@@ -142,6 +143,8 @@ impl<'a> Tables<'a> {
             has_candidates || former_ttl.is_some() || self.has_leases || self.has_lineage;
         if is_reset && !self.has_leases {
             self.check_not_moved()?;
+        } else {
+            self.check_only_place()?;
         }
         let last_step =
             if is_reset { &self.reset_script(former_ttl) } else { &dialer.sql.first_use };
@@ -161,11 +164,19 @@ impl<'a> Tables<'a> {
         Ok(())
     }
 
+    /// Fails if this URL's first tables would be a second place for the same elections, as when one machine's
+    /// URL lacks `schema=tenure`.
+    fn check_only_place(&self) -> Result<(), ConnectError> {
+        let Some(other) = self.other_schema().filter(|_| !self.has_leases) else { return Ok(()) };
+        Err(self.dialer.unusable_error(format!(
+            "the schema {other} has Tenure's tables, so new ones in {} would elect a second leader. Use \
+             schema={other} in the URL; for a separate environment, name a third schema",
+            self.dialer.settings.schema
+        )))
+    }
+
     /// Fails if the missing tables may have moved: new ones would elect a second leader. Tables that
     /// were in `public` from the start are only left over.
-    ///
-    /// A new process gets here only while another one with the old URL is connected. Otherwise it
-    /// creates the tables and warns, unless the marker of `docs/move-out-of-public.md` stops it.
     fn check_not_moved(&self) -> Result<(), ConnectError> {
         let Self { dialer, .. } = self;
         let is_leftover = |other| other == "public" && dialer.had_other_schema.get() == Some(&true);

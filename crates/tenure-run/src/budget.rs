@@ -53,12 +53,11 @@ pub(crate) struct TimingArgs {
     #[arg(long, env = "TENURE_TTL", value_name = "DUR[..DUR]", value_parser = args::lease)]
     pub(crate) ttl: Option<TtlRange>,
     /// How long the command gets to stop after a signal, a handover or --time-limit, while the
-    /// lease is renewed [default: 8s, or --stop-timeout if that is given]
+    /// lease is renewed [default: 8s, or --stop-timeout if that is longer]
     #[arg(long, value_name = "DUR", value_parser = args::duration)]
     pub(crate) drain_timeout: Option<Duration>,
     /// How long the command gets to stop when renewals or its check fail; the lease must cover
-    /// this. Without --drain-timeout, it also replaces the 8s that the command gets at a deploy
-    /// [default: 1500ms; less when a short lease runs out, see --dry-run]
+    /// this [default: 1500ms; less when a short lease runs out, see --dry-run]
     #[arg(long, value_name = "DUR", value_parser = args::duration)]
     pub(crate) stop_timeout: Option<Duration>,
     /// Kill the command this long before the lease runs out [default: 250ms; up to 5s under a CPU
@@ -340,8 +339,7 @@ impl Budget {
         let recovery_time = defaults.recovery_time;
         let stop_timeout = timing.stop_timeout.unwrap_or(DEFAULT_STOP_TIMEOUT);
         let at_risk_stop_timeout = stop_timeout;
-        let drain_timeout =
-            timing.drain_timeout.or(timing.stop_timeout).unwrap_or(DEFAULT_DRAIN_TIMEOUT);
+        let drain_timeout = timing.drain_timeout.unwrap_or(DEFAULT_DRAIN_TIMEOUT.max(stop_timeout));
         let full_budget = Self {
             ttl,
             drift,

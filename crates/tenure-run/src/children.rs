@@ -7,7 +7,7 @@ pub(crate) mod output_labels;
 mod signalling;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{self, PipeReader, Read},
     os::fd::{AsFd, AsRawFd, OwnedFd},
     os::unix::process::CommandExt,
@@ -28,7 +28,7 @@ use self::{
     hook_queue::HookQueue,
 };
 use crate::{
-    machine::recipients::Signalled,
+    machine::recipients::{Process, Signalled},
     process::{
         cgroup,
         launch::LaunchSpec,
@@ -129,6 +129,8 @@ pub(crate) struct Children {
     /// The launcher writes to this pipe if it cannot exec the command.
     exec_error: Option<PipeReader>,
     running: BTreeMap<u32, Child>,
+    /// The process groups of hooks and checks that have exited, but left processes.
+    hook_groups: BTreeSet<u32>,
     pub(crate) queue: HookQueue,
     /// The last signal for the command came from the terminal.
     pub(crate) signal_from_terminal: bool,
@@ -159,6 +161,7 @@ impl Children {
             lock: None,
             exec_error: None,
             running: BTreeMap::new(),
+            hook_groups: BTreeSet::new(),
             signal_from_terminal: false,
         }
     }
@@ -273,6 +276,10 @@ impl Children {
     /// Removes a child that has exited, and returns its kind and a probe's output.
     pub(crate) fn on_exit(&mut self, pid: u32) -> Option<(ChildKind, String)> {
         let Child { kind, stdout, .. } = self.running.remove(&pid)?;
+        if kind != ChildKind::Command {
+            self.hook_groups.insert(pid);
+            self.hook_groups.retain(|group| !to_pid(*group).is_none_or(tree::is_group_empty));
+        }
         let stdout = stdout.filter(|pipe| fcntl_setfl(pipe, OFlags::NONBLOCK).is_ok());
         Some((kind, stdout.and_then(|pipe| io::read_to_string(pipe).ok()).unwrap_or_default()))
     }
@@ -287,6 +294,7 @@ impl Children {
     /// The kernel reports no children, so all tracked ones have exited.
     pub(crate) fn clear(&mut self) {
         self.running.clear();
+        self.hook_groups.clear();
         self.signalled = Signalled::new(self.settings.options.child.stop_signal);
         self.is_group_complete = false;
     }
@@ -304,6 +312,17 @@ impl Children {
     /// The PID of the command, while it runs.
     pub(crate) fn command_pid(&self) -> Option<u32> {
         self.running.iter().find(|(_, child)| child.kind == ChildKind::Command).map(|(pid, _)| *pid)
+    }
+
+    /// The live processes that the command has left, after it has exited. `None` if they cannot be listed.
+    pub(crate) fn background_processes(&self) -> Option<Vec<Process>> {
+        let mut processes = tree::live_descendants(std::process::id(), &[]).ok()?;
+        processes.retain(|process| {
+            !self.running.contains_key(&process.group)
+                && !self.hook_groups.contains(&process.group)
+                && !self.is_from_plugin(process)
+        });
+        Some(processes)
     }
 
     /// The earliest deadline of any child.

@@ -1,7 +1,7 @@
 //! `tenure cron`: a timer that starts `tenure run` at each tick of a crontab.
 //!
-//! It holds no lease and keeps no state. Every replica may start a tick, and the job's slot record
-//! lets one of them run it, so there is no scheduler to fail over.
+//! It keeps no state. Every replica may start a tick, and the job's slot record lets one of them run it, so
+//! there is no scheduler to fail over. Its only lease says which version of the file is in force.
 //!
 //! `parser` turns the file into a `Crontab`, `daemon` waits for its ticks, and `start` turns one
 //! tick into the options of `tenure run`.
@@ -19,12 +19,12 @@ mod names;
 mod parser;
 mod reader;
 mod reconciler;
+mod rollout;
 mod start;
 #[cfg(test)]
 mod tests;
 mod tick_log;
 mod user;
-mod versions;
 
 use std::{iter, os::unix::process::CommandExt};
 
@@ -63,7 +63,7 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
         return startup::run_with_options(name, options, global);
     }
     if let Some(boot) = Boot::from_env() {
-        match boot?.exec()? {}
+        match boot?.exec(global)? {}
     }
     let mut defaults = flags::FlagParser::new().defaults()?;
     args.shared.apply_to(&mut defaults);
@@ -94,6 +94,7 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
         return Err(Failure { exit: Exit::Usage, ..startup::foreign_proc_error() });
     }
     hook?;
+    tenure_command::targets::require_named_store(global)?;
     let store = crate::settings::target::find(&defaults.member, global)?;
     store.check_ttl(defaults.timing.ttl)?;
     tenure_command::targets::log_local_cluster_hint(global);
@@ -121,10 +122,6 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
             advice,
         ));
     };
-    if store.local_scope().is_some() {
-        let warning = "without --url or TENURE_URL, other machines do not know of this run";
-        tick_log::notice(global.output(), Err(warning.into()));
-    }
     let error = Start::new(&crontab, entry, reason).command().exec();
     Err(Failure::out_of_resources("cannot start the job", error))
 }

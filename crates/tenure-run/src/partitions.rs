@@ -55,7 +55,7 @@ use crate::{
     },
     report::{Event, EventLog},
     settings::Settings,
-    store::{connection, preempt::AbortOnDrop, warn_if_both_forms_run},
+    store::{connection, preempt::AbortOnDrop},
 };
 use checks::FailingChecks;
 use probes::Probes;
@@ -456,7 +456,6 @@ impl Coordinator {
         let Some(holder) = current_holder else { return };
         match event {
             HolderEvent::Elected => {
-                warn_if_both_forms_run(&self.elector, &self.base_election, true);
                 // A holder that is already stopping exits by itself.
                 if !self.shares.granted(partition) {
                     self.stop_holder(partition);

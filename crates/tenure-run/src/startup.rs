@@ -61,10 +61,20 @@ pub(crate) fn run_with_options(
             Err(error) => fail(error),
         };
     }
+    let missing_store =
+        targets::require_named_store(global).err().filter(|_| options.member.peers.is_empty());
+    // Mistakes in the flags are reported first.
     let settings = match Settings::new(election, options, global) {
         Ok(settings) => settings,
         Err(error) => return fail(error),
     };
+    match missing_store {
+        Some(failure) if settings.options.dry_run => {
+            tracing::warn!("would be refused here: {}; set TENURE_URL", failure.message);
+        }
+        Some(failure) => return fail((FAILED, failure)),
+        None => {}
+    }
     let suffix = own_partition.map(|partition| format!("/{partition}")).unwrap_or_default();
     log::set_context(&[("election", &format!("{}{suffix}", settings.election))]);
     if let Some((code, failure)) = settings.start_error.clone() {

@@ -42,7 +42,7 @@ use job::JobRunner;
 pub(crate) use channel::{CommandSender, EventSender, StoreCommand, StoreEvent, Waker};
 pub(crate) use lease::SharedLease;
 pub(crate) use reports::ServiceUpdates;
-pub(crate) use siblings::{observed_slot_count, warn_if_both_forms_run};
+pub(crate) use siblings::observed_slot_count;
 
 /// State shared by the supervisor and the store thread.
 pub(crate) struct Shared {

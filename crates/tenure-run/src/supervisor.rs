@@ -8,6 +8,7 @@
 //! All children are spawned from the main thread, because the parent-death signal is tied to the
 //! *thread* that forked, and the main thread lives as long as the process.
 
+mod background;
 mod candidacy;
 mod checks;
 mod eligibility;
@@ -43,8 +44,8 @@ use tenure_quorum::clock;
 
 use self::lease_watch::LeaseWatch;
 use self::{
-    candidacy::Candidacy, eligibility::Eligibility, front::FrontHandle, safeguards::Safeguards,
-    tenure::TenureState, tick::TickState, workload::Workload,
+    background::DeferredExit, candidacy::Candidacy, eligibility::Eligibility, front::FrontHandle,
+    safeguards::Safeguards, tenure::TenureState, tick::TickState, workload::Workload,
 };
 use crate::{
     address::Addresses,
@@ -85,8 +86,7 @@ struct Supervisor {
     candidacy: Candidacy,
     workload: Workload,
     tick: TickState,
-    /// With `--wait-children`: how the command exited, while its descendants still run.
-    deferred_exit: Option<End>,
+    deferred_exit: Option<DeferredExit>,
     /// `--on-failure` waits for the release, so that it finds the result recorded, unless that is delayed.
     pending_failures: Vec<HookContext>,
     /// Other hosts' runs to report, unless their results are only late.
@@ -189,6 +189,7 @@ impl Supervisor {
         deadlines.extend(self.workload.children.next_deadline());
         deadlines.extend(self.health.next_deadline(self.machine.phase()));
         deadlines.extend(self.next_eligible_check_at());
+        deadlines.extend(self.next_background_poll_at());
         deadlines.extend(self.waits_for_link().then(|| now + LINK_POLL_INTERVAL));
         let deadline = self.workload.lease.deadline();
         if self.workload.safeguards.is_armed() || deadline.is_some() {

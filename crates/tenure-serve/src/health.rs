@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use tenure_core::{
     ElectionName, Observation, Revision, View, WallTime,
     backend::Marks,
+    job::scheduler::rollout,
     work::{Job, JobState, ServiceState, Work},
 };
 use tenure_quorum::wire::ElectionSummary;
@@ -50,7 +51,10 @@ pub struct Assessment {
 impl Assessment {
     /// Judges one election by itself. [`group`] then combines the partitions of a service.
     pub fn new(summary: ElectionSummary, record_error: Option<String>, now: WallTime) -> Self {
-        let work = WorkView::of(&summary, now);
+        // The elections of a crontab have a leader only while its schedulers run.
+        let name = &summary.election;
+        let is_of_crontab = rollout::is_version_name(name) || rollout::is_waiting_name(name);
+        let work = WorkView::of(&summary, now).or(is_of_crontab.then_some(WorkView::Lock));
         let kind = match work {
             Some(WorkView::Service(..) | WorkView::Stopped) => Kind::Service,
             Some(WorkView::Job(_)) => Kind::Job,
@@ -167,6 +171,9 @@ fn leadership(
     let is_intermittent = work.is_some_and(WorkView::is_intermittent);
     match (&summary.observation.view, summary.paused) {
         (View::Unknown, _) => Condition::Unknown,
+        (View::Led(_), _) if rollout::is_waiting_name(&summary.election) => {
+            Condition::CrontabWaiting
+        }
         (View::Led(_), true) if !is_intermittent => Condition::NoFailover,
         (View::Led(_), _) => Condition::Led,
         // Starts of a job are meant to wait during a pause.

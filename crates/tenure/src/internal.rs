@@ -22,6 +22,7 @@ use crate::Error;
 pub use crate::{
     campaign::{ServiceEnd, ServiceRecorder},
     job::driver::{JobDriver, read_view, record, record_late, tenure_end},
+    partitions::forms::{partitioned_instance, read_leaders, wait_for_partitions},
     storage::pin_store,
 };
 

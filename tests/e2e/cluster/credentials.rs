@@ -385,9 +385,10 @@ fn nobody_is_elected_with_a_removed_token() {
     assert!(poll(|| is_closed(&mut outdated).then_some(())).is_some());
     assert!(!is_closed(&mut rotated));
 
-    let have_left = tenure_test_support::poll(Duration::from_mins(1), Duration::from_secs(1), || {
-        (is_closed(&mut evicted) && is_closed(&mut never_elected)).then_some(())
-    });
+    let have_left =
+        tenure_test_support::poll(Duration::from_mins(1), Duration::from_secs(1), || {
+            (is_closed(&mut evicted) && is_closed(&mut never_elected)).then_some(())
+        });
     assert!(have_left.is_some());
 }
 

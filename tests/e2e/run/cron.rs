@@ -8,6 +8,7 @@ mod output;
 mod ownership;
 mod routine;
 mod scheduler;
+mod versions;
 
 use std::{
     collections::BTreeSet, fs, path::Path, process::Command, sync::Arc, thread::sleep,

@@ -1,4 +1,4 @@
-//! `tenure run` without a URL uses one store per user and host, regardless of the environment.
+//! `tenure run` with the URL `file://` uses one store per user and host, regardless of the environment.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -26,7 +26,11 @@ impl TempElection {
     fn tenure(&self, home: &str, args: &[&str]) -> std::process::Command {
         let mut command = program();
         command.args(["run", &self.0, "--events-fd", "1"]).args(FAST_TIMINGS.split_whitespace());
-        command.args(args).env("HOME", home).env_remove("XDG_STATE_HOME");
+        command
+            .args(args)
+            .env("HOME", home)
+            .env_remove("XDG_STATE_HOME")
+            .env("TENURE_URL", "file://");
         command
     }
 }
@@ -36,6 +40,38 @@ impl Drop for TempElection {
         for kind in ["lock", "json", "slot"] {
             let _ = std::fs::remove_file(self.store_dir().join(format!("{}.{kind}", self.0)));
         }
+    }
+}
+
+/// Regression: each machine ran the job, because cron had dropped `TENURE_URL`.
+#[test]
+fn work_is_refused_unless_a_store_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("crontab"), "# tenure: job\n@daily echo ran\n").unwrap();
+    std::fs::write(dir.path().join("client.env"), "TENURE_URL=file://\n").unwrap();
+    let run = |line: &str, variable: Option<(&str, &str)>| {
+        let mut command = program();
+        command.args(line.split(' ')).envs(variable).current_dir(dir.path()).output().unwrap()
+    };
+    for (line, code) in [
+        ("run job --once-per 1d -- echo ran", 125),
+        ("lock job -- echo ran", 125),
+        ("cron crontab", 2),
+        ("cron crontab --run job", 2),
+    ] {
+        let output = run(line, None);
+        assert_eq!((output.status.code(), &*output.stdout), (Some(code), &b""[..]), "{line}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("TENURE_URL=file://"), "{line}");
+    }
+    assert_eq!(run("run job --if-configured -- echo ran", None).stdout, b"ran\n");
+    assert!(run("cron crontab --dry-run", None).status.success());
+
+    let election = TempElection(format!("tenure-test-named-{}", std::process::id()));
+    let print_url = format!("lock {} -- printenv TENURE_URL", election.0);
+    let expected = format!("file://{}", election.store_dir().display());
+    for variable in [("TENURE_URL", "file://"), ("TENURE_CLIENT_ENV", "client.env")] {
+        let output = run(&print_url, Some(variable));
+        assert!(output.stdout.starts_with(expected.as_bytes()), "{variable:?}: {output:?}");
     }
 }
 
@@ -96,7 +132,7 @@ fn hidden_home_directory_fails_instead_of_using_another_store() {
     let hide_home = "exec 3<$0; mount -t tmpfs -o ro,mode=000 none \"$1\" && exec /proc/self/fd/3 run job -- echo ran";
     let mut command = std::process::Command::new("unshare");
     command.args(["-Urm", "sh", "-c", hide_home, env!("CARGO_BIN_EXE_tenure")]).arg(user.dir);
-    let output = command.env_remove("TENURE_URL").output().unwrap();
+    let output = command.env("TENURE_URL", "file://").output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
     if stderr.contains("unshare") || stderr.contains("mount:") {
         return crate::support::skip_test(&format!("user namespaces are unavailable: {stderr}"));
@@ -110,7 +146,7 @@ fn hidden_home_directory_fails_instead_of_using_another_store() {
 fn containers_on_the_host_network_do_not_both_lead() {
     let unshare = || {
         let mut command = std::process::Command::new("unshare");
-        command.args(["-Urmpf", "--kill-child", "--mount-proc"]).env_remove("TENURE_URL");
+        command.args(["-Urmpf", "--kill-child", "--mount-proc"]).env("TENURE_URL", "file://");
         command
     };
     if !unshare().arg("true").status().is_ok_and(|status| status.success()) {

@@ -117,7 +117,67 @@ fn handover_advises_no_rerun_while_an_attempt_is_left_and_backoff_holds_for_othe
 fn killed_background_work_is_reported_when_quiet_and_recorded() {
     let dir = tempfile::tempdir().unwrap();
     let url = file_url(dir.path());
-    let result = job(&url, "--once-per v1 -q", "sleep 1000 &").expect(0);
+    let result = job(&url, "--once-per v1 -q --stop-children", "sleep 1000 &").expect(0);
     assert!(result.err.contains("--wait-children"), "{result:?}");
     assert_eq!(summary(&url)["last_run"]["reason"], "leftovers_killed");
+}
+
+/// Regression: the uploads were killed, and the run counted as a success.
+#[test]
+fn job_or_lock_waits_for_background_work_but_not_for_a_daemon() {
+    let upload = "sleep 1; echo uploaded";
+    for (line, script, has_uploaded) in [
+        ("run job --once-per v1", format!("({upload}) &"), true),
+        ("lock job", format!("nohup sh -c '{upload}' &"), true),
+        ("run job --time-limit 1m", format!("timeout 60 sh -c '{upload}' | cat &"), true),
+        ("run job --once-per v1", format!("exec > >({upload})"), true),
+        ("lock job", format!("setsid sleep 1000 & ({upload}) &"), true),
+        ("lock job --wait-children", format!("setsid sh -c '{upload}' &"), true),
+        ("lock job", "(sleep 1; exec setsid sleep 1000) &".into(), false),
+        ("lock job --on-promote ./hook", "true".into(), false),
+        ("lock job --stop-children", "sleep 1000 &".into(), false),
+        ("run service", "sleep 1000 &".into(), false),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let hook = dir.path().join("hook");
+        fs::write(&hook, "#!/bin/sh\nsleep 1000 &\n").unwrap();
+        crate::support::wrapper::make_executable(&hook);
+        let line = line.replace("./hook", hook.to_str().unwrap());
+        let command = tenure(&format!("{line} -- bash -c")).arg(&script);
+        let result = command.url(&file_url(dir.path())).ok();
+        assert_eq!(result.out.contains("uploaded"), has_uploaded, "{line}: {script}: {result:?}");
+    }
+}
+
+#[test]
+fn wait_for_background_work_is_logged_and_ends_at_the_time_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = job(&file_url(dir.path()), "--time-limit 4s", "sleep 1000 &").expect(118).err;
+    assert!(log.contains("--stop-children") && log.contains("processes=\"sleep ("), "{log}");
+}
+
+#[test]
+fn misleading_slots_are_refused_or_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = file_url(dir.path());
+    job(&url, "--once-per fortnightly", "echo ran").expect(125).assert_not_run();
+    job(&url, "--at-most-every 1h", "false").expect(1);
+    job(&url, "--at-most-every 1h", "echo ran").expect(119).assert_not_run();
+}
+
+/// Regression: a daily job ran once in each zone.
+#[test]
+fn machine_in_another_zone_is_refused_until_the_zone_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = |zone, period| {
+        let command = tenure(&format!("run job --once-per {period} -- echo ran"));
+        command.url(&file_url(dir.path())).env("TZ", zone).run()
+    };
+    // An old run leaves today's slot free in every zone.
+    let two_days_ago = jiff::Timestamp::now() - jiff::SignedDuration::from_hours(48);
+    let earlier = format!("1d --rerun {}", two_days_ago.strftime("%F"));
+    run("UTC", earlier.as_str()).expect(0);
+    run("Asia/Tokyo", "1d").expect(125).assert_error(&["time zone", "1d@Europe/Berlin"]);
+    assert_eq!(run("Asia/Tokyo", "1d@Asia/Tokyo").expect(0).out, "ran\n");
+    run("Asia/Tokyo", "1d").expect(0).assert_not_run();
 }

@@ -478,30 +478,32 @@ fn probes_report_the_partitions_and_an_outage() {
 }
 
 #[test]
-fn name_that_runs_with_and_without_partitions_causes_one_warning() {
+fn later_form_of_a_service_waits_until_the_other_has_stopped() {
     let cluster = ClusterSpec::new(1).without_candidates().start();
     let files = format!("file://{}/elections", cluster.path().display());
-    for (url, store) in [(cluster.url(), "nodes"), (files, "files")] {
-        for (old, new) in [("", "--partitions 2"), ("--partitions 2", "")] {
-            let name = format!("{store}{}", old.len());
+    let postgres = tenure_testkit::servers::Postgres::start(&[]).unwrap();
+    for (url, store) in [(cluster.url(), "nodes"), (files, "files"), (postgres.url(), "postgres")] {
+        for (old_flags, new_flags) in [("", "--partitions 2"), ("--partitions 2", "")] {
+            let name = format!("{store}{}", old_flags.len());
             let start = |id: &str, flags: &str| {
-                let args = format!("--forever --url {url} {flags}");
-                let id = format!("{name}-{id}");
-                let instance =
-                    Wrapper::spawn(cluster.path(), &cluster.journal, &id, &name, &args, SLEEPER);
-                wait_for_starts(&cluster.journal, &instance, if flags.is_empty() { 1 } else { 2 });
-                instance
+                let (id, args) = (format!("{name}-{id}"), format!("--forever --url {url} {flags}"));
+                Wrapper::spawn(cluster.path(), &cluster.journal, &id, &name, &args, SLEEPER)
             };
-            let warnings = |instance: &Wrapper| {
-                instance.process.stderr().matches("with and without --partitions").count()
-            };
-            let old = start("old", old);
-            assert_eq!(warnings(&old), 0);
-            let mut new = start("new", new);
-            poll_until("the warning", || (warnings(&new) > 0).then_some(()));
-            new.process.request_stop(Signal::TERM);
-            new.process.wait();
-            assert_eq!(warnings(&new), 1);
+            let commands = |flags: &str| if flags.is_empty() { 1 } else { 2 };
+            let mut old = start("old", old_flags);
+            wait_for_starts(&cluster.journal, &old, commands(old_flags));
+            let new = start("new", new_flags);
+            poll_until("the wait", || new.process.stderr().contains("have stopped").then_some(()));
+            std::thread::sleep(Duration::from_secs(2));
+            let has_started = cluster
+                .journal
+                .lines()
+                .into_iter()
+                .any(|line| line.event == "child_started" && line.node == new.process.name);
+            tenure_testkit::assert_safe!(!has_started, "both forms of {name} work");
+            old.process.request_stop(Signal::TERM);
+            old.process.wait();
+            wait_for_starts(&cluster.journal, &new, commands(new_flags));
         }
     }
 }

@@ -59,8 +59,6 @@ fn second_place_and_ignored_search_path_are_named() {
         ("currentSchema=staging", "ignores search_path", true),
         ("currentSchema=staging&schema=staging", "ignores search_path", false),
         ("schema=staging", "tables too", false),
-        ("schema=tenure", "public has Tenure's tables too", true),
-        ("", "tenure has Tenure's tables too", true),
     ] {
         for output in
             [run("lock web -- true", parameters).expect(0).err, run("doctor", parameters).out]
@@ -68,6 +66,36 @@ fn second_place_and_ignored_search_path_are_named() {
             assert_eq!(output.contains(text), is_named, "{parameters}: {output}");
         }
     }
+}
+
+/// Regression: a machine whose URL lacked `schema=tenure` created its own tables, and led too.
+#[test]
+fn no_tables_are_created_beside_those_of_the_other_schema() {
+    for (first, second) in [("public", "tenure"), ("tenure", "public")] {
+        let server = Postgres::start(&[]).unwrap();
+        let lock = |schema| {
+            tenure("lock web -- true").url(&format!("{}&schema={schema}", server.url())).run()
+        };
+        lock(first).expect(0);
+        lock(second).expect(125).assert_error(&["second leader", &format!("schema={first}")]);
+
+        // A database that already has both keeps working.
+        lock("staging").expect(0);
+        let rename =
+            format!("DROP SCHEMA IF EXISTS {second}; ALTER SCHEMA staging RENAME TO {second}");
+        server.sql(&rename).unwrap();
+        for (own, other) in [(first, second), (second, first)] {
+            assert!(lock(own).expect(0).err.contains(&format!("{other} has Tenure's tables too")));
+        }
+    }
+}
+
+#[test]
+fn url_of_doctrine_is_accepted_and_a_node_does_not_serve_it() {
+    let server = Postgres::start(&[]).unwrap();
+    let url = format!("{}&serverVersion=16&charset=utf8", server.url());
+    tenure("lock web -- true").url(&url).ok();
+    tenure("node --http 127.0.0.1:0").url(&url).run().expect(2).assert_error(&["tenure agent"]);
 }
 
 #[test]

@@ -21,7 +21,8 @@ use super::{
 };
 
 /// Timings that stop a command within a one-second lease.
-pub(crate) const FAST_TIMINGS: &str = "--ttl 1s --stop-timeout 300ms --kill-margin 150ms";
+pub(crate) const FAST_TIMINGS: &str =
+    "--ttl 1s --stop-timeout 300ms --drain-timeout 300ms --kill-margin 150ms";
 
 /// A `tenure run` process. Its events are interleaved with the command's output on stdout.
 #[derive(Debug)]

@@ -21,7 +21,7 @@ const BRIEF_OPTIONS: [(&str, &str); 9] = [
 
 /// What `tenure lock --help` shows. Its other options are for services and jobs, and `run` has them too.
 const LOCK_OPTIONS: &str = "url dir certs timeout json quiet id slots wait no-wait conflict-exit-code ttl \
-                            time-limit wait-children stop-signal stop-timeout shell cwd env dry-run";
+                            time-limit wait-children stop-children stop-signal stop-timeout shell cwd env dry-run";
 
 /// The commands, grouped by task.
 pub(super) const GROUPS: [(&str, &str); 6] = [

@@ -153,7 +153,7 @@ struct SetArgs {
     /// The setting
     #[arg(value_parser = parse_new_name)]
     name: String,
-    /// The setting's value [default: standard input]
+    /// The setting's value; `-` reads standard input [default: standard input]
     value: Option<String>,
     #[command(flatten)]
     conditions: Conditions,
@@ -302,7 +302,7 @@ async fn get(client: &ClusterClient, args: GetArgs, output: Output) -> CliResult
 }
 
 async fn set(client: &ClusterClient, args: SetArgs, output: Output) -> CliResult {
-    let value = match args.value {
+    let value = match args.value.filter(|value| value != "-") {
         Some(value) => value.into_bytes(),
         None => read_stdin_value(&args.name).await?,
     };

@@ -166,8 +166,11 @@ pub(crate) async fn run(args: &DoctorArgs, global: &GlobalArgs, output: Output) 
 /// Where the store's URL comes from.
 fn url_source(global: &GlobalArgs) -> String {
     let Some(url) = &global.url else {
+        if global.has_local_url {
+            return String::from("file://: elections are local to this user and machine");
+        }
         return client_env::directory_source(global).map_or_else(
-            || String::from("none: elections are local to this user and machine"),
+            || String::from("none: tenure run, lock and cron refuse to start"),
             |source| format!("none: {source} selects local elections, and turns client.env off"),
         );
     };

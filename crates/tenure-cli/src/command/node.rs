@@ -215,23 +215,26 @@ pub(crate) fn run(args: NodeArgs, global: &GlobalArgs, output: Output) -> CliRes
     }
     limits::raise_open_files();
 
+    let store = global.url.as_ref().filter(|url| StoreProfile::of(url).kind.is_some());
+    if let Some(store) = store.filter(|_| args.web.http.is_some()) {
+        return Err(second_store_error(store));
+    }
     let config = build_config(args, global.certificates())?;
     log::set_context(&[("node", config.config.name.as_str())]);
-    warn_if_given_a_store(global);
+    if let Some(store) = store {
+        tracing::warn!(%store, "ignoring --url or TENURE_URL: a node holds its own elections");
+    }
     tenure_command::runtime::block_on(serve::run(config, output))
 }
 
-/// A node holds its own elections and ignores `--url`. If two hosts each start a node in the belief that
-/// they share that database, each elects its own leader.
-fn warn_if_given_a_store(global: &GlobalArgs) {
-    let is_external = |url: &&StoreUrl| StoreProfile::of(url).kind.is_some();
-    if let Some(store) = global.url.as_ref().filter(is_external) {
-        tracing::warn!(
-            %store,
-            "ignoring --url or TENURE_URL: a node holds its own elections, so another leader can be \
-             elected outside its cluster; to serve that store over HTTP, run tenure agent instead"
-        );
-    }
+/// Programs at `--http` name no store. If two hosts each start a node in the belief that they share that
+/// database, each elects its own leader.
+fn second_store_error(store: &StoreUrl) -> Failure {
+    Failure::usage(
+        format!("a node cannot serve {store}"),
+        "it holds its own elections, so programs at --http would lead beside those that use --url or TENURE_URL",
+        "to serve that store, run tenure agent instead; to start a node all the same: env -u TENURE_URL tenure node ...",
+    )
 }
 
 fn exit_with_parent(parent: u32) -> CliResult<()> {

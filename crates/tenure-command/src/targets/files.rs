@@ -235,7 +235,7 @@ pub(super) fn refuse_remote(url: &str) -> CliResult<()> {
         Some(dir) => Err(Failure::usage(
             format!("{} is on a network file system", shown_dir(url, &dir)),
             "a network outage can drop its locks, and two candidates would lead",
-            "name a directory on a disk of this machine, or another store; omit --url to elect among the \
+            "name a directory on a disk of this machine, or another store; file:// alone elects among the \
              processes of this user on this machine",
         )),
     }

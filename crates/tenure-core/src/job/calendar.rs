@@ -14,27 +14,49 @@ const DAY: u64 = 24 * HOUR;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Calendar {
     pub(super) tz: TimeZone,
+    /// Nobody has named the zone, so another machine may take another one.
+    pub(super) is_from_machine: bool,
 }
 
 impl From<TimeZone> for Calendar {
     fn from(tz: TimeZone) -> Self {
-        Self { tz }
+        Self { tz, is_from_machine: false }
     }
 }
 
 impl Calendar {
     /// The calendar of UTC.
-    pub const UTC: Self = Self { tz: TimeZone::UTC };
+    pub const UTC: Self = Self { tz: TimeZone::UTC, is_from_machine: false };
+
+    /// The calendar of a zone that was taken from the machine.
+    #[must_use]
+    pub fn of_machine(tz: TimeZone) -> Self {
+        Self { tz, is_from_machine: true }
+    }
+
+    /// Whether periods of this length begin at fixed times of day.
+    pub(super) fn follows_local_time(length: Duration) -> bool {
+        let seconds = length.as_secs();
+        length.subsec_nanos() == 0
+            && seconds > HOUR
+            && (seconds.is_multiple_of(DAY) || DAY.is_multiple_of(seconds))
+    }
+
+    /// When this zone's clocks show the local time of a [formatted](Self::to_rfc3339) time. `None` if that
+    /// time has this zone's offset.
+    pub(super) fn same_local_time(&self, text: &str) -> Option<WallTime> {
+        let local: civil::DateTime = text.get(.."2026-12-24T03:00:00.000".len())?.parse().ok()?;
+        let has_own_offset = self.tz.to_datetime(text.parse().ok()?) == local;
+        let at = self.tz.to_timestamp(local).ok().filter(|_| !has_own_offset)?;
+        Some(to_wall_time(at.as_microsecond()))
+    }
 
     /// The start of the period of this length that contains `at`. Days and weeks start at midnight,
     /// and weeks on Thursday, like the epoch. Periods that divide a day count from midnight.
     pub(super) fn period_start(&self, length: Duration, at: WallTime) -> WallTime {
         let seconds = length.as_secs();
         let now = to_timestamp(at);
-        if length.subsec_nanos() != 0
-            || seconds <= HOUR
-            || (!seconds.is_multiple_of(DAY) && !DAY.is_multiple_of(seconds))
-        {
+        if !Self::follows_local_time(length) {
             // These periods count elapsed time from the epoch, so the hour that DST repeats is two periods.
             // The others, below, follow the local date and time.
             let utc_offset = if seconds <= HOUR { self.tz.to_offset(now).seconds() } else { 0 };

@@ -436,7 +436,7 @@ impl JobMachine {
             planner.has_failed(),
             self.tenure.token,
             (&names.0, &names.1),
-            &self.spec.owner,
+            &request.owner_with_zone(&self.spec.owner),
         );
         // An unused attempt matters only while the slot record still names its tenure.
         self.memory.unused.retain(|(token, _)| *token == holder);

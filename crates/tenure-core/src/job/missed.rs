@@ -1,12 +1,12 @@
 //! Finds the slots that never ran.
 
 use super::{
-    SlotRequest, calendar,
+    Schedule, SlotRequest, calendar,
     record::{RunStatus, SlotRecord},
     slot::{Cadence, Tick},
 };
 use crate::{
-    WallTime,
+    Token, WallTime,
     work::{Gap, Job, Run},
 };
 
@@ -50,5 +50,20 @@ impl SlotRequest {
             Gap { first: *start, last: *start, until: zone.period_end(*length, *start), count: 1 };
         let has_run = timed_runs(job).any(|(at, _)| (gap.first..gap.until).contains(&at));
         (reaches_back && !has_run).then_some(gap)
+    }
+}
+
+impl Job {
+    /// Whether a crontab had declared this job on this schedule by the time of the tick, and it has not run since.
+    pub(super) fn was_declared_by(&self, schedule: &Schedule, tick: WallTime) -> bool {
+        let declaration = self.follow_up().filter(|(token, _)| *token == Token::default());
+        self.schedule() == Some(schedule.fingerprint)
+            && declaration.and_then(|(_, it)| it.next_tick).is_some_and(|first| first <= tick)
+    }
+
+    /// The latest tick that a run has taken.
+    pub(super) fn latest_tick(&self) -> Option<WallTime> {
+        let runs = self.runs().iter().chain(self.last_success()).filter(|run| run.took_slot());
+        runs.filter_map(|run| calendar::parse(run.slot.as_str())).max()
     }
 }

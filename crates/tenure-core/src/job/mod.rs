@@ -25,6 +25,7 @@ mod slot;
 #[cfg(test)]
 mod tests;
 mod types;
+mod zones;
 
 pub use calendar::Calendar;
 pub use follow_up::RetryPolicy;

@@ -5,13 +5,14 @@
 //! may also repeat a slot that has succeeded, or run an older one.
 
 use alloc::{borrow::ToOwned, string::String, vec::Vec};
-use core::time::Duration;
+use core::{cmp::Ordering, time::Duration};
 
 use super::{
     JobSpec, LostRun, Mode, Skip, SkipReason, SlotHolder, SlotRequest, Start, StartError, Warning,
     calendar,
     record::{RunStatus, SlotRecord},
     slot::{Cadence, Position},
+    zones::split_owner,
 };
 use crate::{
     Token, WallTime,
@@ -32,10 +33,13 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// Whether the request is to catch up on a tick, but the job has not run on that schedule.
+    /// Whether the request is to catch up on a tick from before the job had that schedule.
     pub(super) fn is_before_schedule(&self, request: &SlotRequest, job: Option<&Job>) -> bool {
         let tick = request.as_tick().filter(|tick| tick.is_catch_up && self.attempted.is_none());
-        tick.is_some_and(|tick| tick.previous(job).is_none())
+        tick.is_some_and(|tick| {
+            tick.previous(job).is_none()
+                && !job.is_some_and(|job| job.was_declared_by(&tick.schedule, tick.at))
+        })
     }
 }
 
@@ -57,7 +61,10 @@ pub(super) struct Planner<'a> {
     spec: &'a JobSpec,
     request: &'a SlotRequest,
     memory: &'a Memory,
+    /// The run record, if it has runs.
     job: Option<&'a Job>,
+    /// The same, also for a job that was only declared.
+    record: Option<&'a Job>,
     /// The newest slot, if any was taken.
     pub(super) last: Option<SlotRecord<'a>>,
     pub(super) holder: SlotHolder,
@@ -70,17 +77,26 @@ impl<'a> Planner<'a> {
         spec: &'a JobSpec,
         request: &'a SlotRequest,
         memory: &'a Memory,
-        (slot, job): (&'a Slot, Option<&'a Job>),
+        (slot, record): (&'a Slot, Option<&'a Job>),
     ) -> Self {
         // A job that was only declared has no runs to learn from, so treat it as having no record.
-        let job = job.filter(|job| !job.runs().is_empty());
+        let job = record.filter(|job| !job.runs().is_empty());
         let last = SlotRecord::newest(slot);
         let holder = last.map_or_else(SlotHolder::default, |last| SlotHolder {
             slot: last.slot.to_owned(),
             token: last.token.unwrap_or(slot.token),
-            owner: last.owner.to_owned(),
+            owner: split_owner(last.owner).1.to_owned(),
         });
-        Self { spec, request, memory, job, last, label: request.label(&holder.slot), holder }
+        Self {
+            spec,
+            request,
+            memory,
+            job,
+            record,
+            last,
+            label: request.label(&holder.slot),
+            holder,
+        }
     }
 
     /// The recorded runs, latest first.
@@ -158,8 +174,8 @@ impl<'a> Planner<'a> {
         (calendar::parse(slot) != calendar::parse(&self.label)).then_some(slot)
     }
 
-    /// Plans by the slot's position, and then skips a scheduled tick that is too late or older than its
-    /// schedule.
+    /// Plans by the slot's position, and then skips a scheduled tick that is too late, older than its
+    /// schedule, or left to another version of its crontab.
     pub(super) fn plan(&self, now: WallTime) -> Plan {
         let plan = self.plan_by_position(now);
         let tick = self.request.as_tick().filter(|_| self.spec.mode == Mode::Scheduled);
@@ -167,7 +183,12 @@ impl<'a> Planner<'a> {
         let reason = match &plan {
             Plan::New(..) if now >= tick.expires_at => SkipReason::Superseded,
             Plan::Retry(..) if now >= tick.schedule.next(tick.at) => SkipReason::Superseded,
-            _ if self.memory.is_before_schedule(self.request, self.job) => SkipReason::Done,
+            _ if self.memory.is_before_schedule(self.request, self.record) => SkipReason::Done,
+            Plan::New(..) | Plan::Retry(..)
+                if tick.ends_at_removal && self.record.and_then(Job::removed_at).is_some() =>
+            {
+                SkipReason::Superseded
+            }
             _ => return plan,
         };
         Plan::Skip(Skip { reason, holder: SlotHolder::default() })
@@ -222,6 +243,9 @@ impl<'a> Planner<'a> {
             }
             _ => {}
         }
+        if let Some(plan) = self.plan_across_zones(now) {
+            return plan;
+        }
         match (self.request.position(self.last, now), mode) {
             (Position::Newer, _) => self.take_new(self.request, now),
             (Position::Same, _) if self.has_failed() => self.retry(now),
@@ -248,6 +272,27 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Refuses a scheduled start whose machine has another zone than the newest run, and skips a fixed time of
+    /// day that has run under another offset. Retries are left to the hosts with that offset.
+    fn plan_across_zones(&self, now: WallTime) -> Option<Plan> {
+        let run = self.attempts().next().filter(|_| self.spec.mode == Mode::Scheduled)?;
+        let (label, (zone_name, _)) = (run.slot.as_str(), split_owner(self.last?.owner));
+        if self.request.has_other_zone(label, zone_name) {
+            return Some(Plan::Refuse(StartError::OtherZone(label.to_owned())));
+        }
+        let reason = match self.request.compare_local_time(label)? {
+            _ if self.request.position(self.last, now) != Position::Newer => return None,
+            Ordering::Greater => return None,
+            Ordering::Equal if self.has_failed() => SkipReason::Unfinished,
+            Ordering::Equal => SkipReason::Done,
+            Ordering::Less => SkipReason::Superseded,
+        };
+        // The user is told of this host's slot, which has the same local time.
+        let slot = if reason == SkipReason::Superseded { label } else { self.request.name() };
+        let holder = SlotHolder { slot: slot.to_owned(), ..self.holder.clone() };
+        Some(Plan::Skip(Skip { reason, holder }))
+    }
+
     /// Reruns the newest slot if it has failed. One whose start failed was never taken, so it is taken as new.
     fn rerun_failed(&self, now: WallTime) -> Plan {
         let unstarted = self.unstarted().and_then(|slot| self.request.select(slot).ok());
@@ -269,6 +314,9 @@ impl<'a> Planner<'a> {
         let warning = match (self.spec.mode, self.recorded_success(&label)) {
             (Mode::Scheduled | Mode::RerunFailed, Some(holder)) => {
                 return Plan::Skip(Skip { reason: SkipReason::Done, holder });
+            }
+            _ if request.must_be_known && !self.runs().any(|run| run.is_for(&label)) => {
+                return Plan::Refuse(StartError::ConstantName(label));
             }
             (Mode::Again, _) if self.has_failed() => {
                 Some(Warning::SkipsFailedSlot(self.label.clone()))
@@ -294,9 +342,6 @@ impl<'a> Planner<'a> {
             (_, Mode::Rerun | Mode::RerunFailed) => retry(count.saturating_add(1), Duration::ZERO),
             _ if self.is_out_of_time() => self.skip(SkipReason::Unfinished),
             _ if count < self.spec.max_attempts => retry(count + 1, self.remaining_backoff(now)),
-            _ if self.request.counts_starts() && self.memory.attempted.is_none() => {
-                self.skip(SkipReason::Done)
-            }
             _ => self.skip(SkipReason::Unfinished),
         }
     }

@@ -21,6 +21,8 @@
 //! | 3 | `>` | it has succeeded |
 //! | 4 | `>` | nothing was started, and the record names the previous slot again, whose result is unknown |
 //!
+//! The owner may begin with the name of a time zone: see `zones.rs`.
+//!
 //! Versions up to 0.1.1 store no status: they write a bare slot, or only the `!` marker. They also
 //! preserve the text before that marker, so a status applies only if the two tokens match.
 //!

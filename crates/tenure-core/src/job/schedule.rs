@@ -106,6 +106,15 @@ impl Schedule {
         self.zone.to_rfc3339(tick).replace(".000", "")
     }
 
+    /// Whether the ticks are fixed times of day.
+    pub(super) fn is_fixed(&self) -> bool {
+        match &self.rule {
+            Rule::Every(length) => Calendar::follows_local_time(*length),
+            #[cfg(feature = "cron")]
+            Rule::Cron(expression) => expression.is_fixed,
+        }
+    }
+
     /// The tick that a start at this time is for. Another cron may start a job slightly early.
     pub(super) fn tick_for(&self, started_at: WallTime) -> WallTime {
         let skew = match &self.rule {

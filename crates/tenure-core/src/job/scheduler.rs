@@ -9,7 +9,7 @@
 //! shows that no process is needed, or its process waits, runs or exits.
 //!
 //! **Invariant:** no start begins while [`MAX_FRESH`] recent ones, or [`MAX_IN_FLIGHT`] in all, are
-//! in flight.
+//! in flight, or while `MAX_READS` of them wait for their reads.
 //!
 //! **Invariant:** a pending tick that ends is reported, unless it is known to have been taken.
 //!
@@ -18,23 +18,24 @@
 //!
 //! - The scheduler recognises the loss by a record whose token is lower than the one that it saw. If a
 //!   replica whose clock is behind runs an earlier tick first, that raises the token again (71001036).
-//! - The scheduler remembers only each job's latest tick, so it forgets that tick if its own clock is set
-//!   back to before it (1590005880).
+//! - The scheduler forgets a job's latest tick if its own clock is set back by over [`MAX_SET_BACK`].
 //! - A job that [needs a candidate](CronJob::needs_candidate) starts without a read, so the scheduler has
 //!   no token to compare.
 
-mod ownership;
 mod reconcile;
+pub mod rollout;
 mod tick;
 mod types;
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::{
+    collections::{BTreeMap, VecDeque},
+    vec::Vec,
+};
 use core::{mem, time::Duration};
 
 use crate::{ElectionName, Moment, Token, WallTime, backend::StoreError, hash::fnv1a};
-pub use ownership::Ownership;
 use tick::{State, TickState};
-pub use types::{Action, Cause, CronJob, Effect, JobView, Progress};
+pub use types::{Action, Cause, CronJob, Effect, JobView, Past, Progress};
 
 /// The most starts in flight that began recently. More would take so much CPU that running jobs miss
 /// their renewals.
@@ -44,8 +45,14 @@ pub const MAX_FRESH: usize = 4;
 const FRESH_TIME: Duration = Duration::from_secs(2);
 /// The most starts in flight, whatever their age. Each has a connection to the store.
 pub const MAX_IN_FLIGHT: usize = 12;
+/// The most starts that wait for their reads. Those share one connection, so behind a pooler each further read
+/// only delays the others.
+const MAX_READS: usize = 4;
 /// After this long, a start no longer counts as in flight, so that it cannot hold up the other jobs.
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// A job's latest tick stays when the clock is set back by up to this much. Beyond that, the clock was probably
+/// far ahead, and the job must not wait for that time to come.
+pub const MAX_SET_BACK: Duration = Duration::from_secs(3600);
 /// The wall clock may jump, so it is read at least this often.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
@@ -56,14 +63,20 @@ pub struct Scheduler {
     seed: u64,
     /// The latest tick of each job.
     ticks: BTreeMap<ElectionName, TickState>,
-    /// Expired ticks that await a last read, by the id of that read. It shows whether another replica
-    /// took the tick, and is never followed by a process.
-    expired: BTreeMap<u64, TickState>,
-    /// When each start in flight began, by its id.
-    in_flight: BTreeMap<u64, Moment>,
+    /// Expired ticks that await a last read, oldest first, with the id of that read once it is sent. It shows
+    /// whether another replica took the tick, and is never followed by a process.
+    expired: Vec<(Option<u64>, TickState)>,
+    /// The starts in flight, by their ids.
+    in_flight: BTreeMap<u64, InFlight>,
     /// Starts and last reads take their ids from this one counter, so that `on_read` can tell them apart.
     last_id: u64,
     effects: VecDeque<Effect>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct InFlight {
+    began_at: Moment,
+    is_reading: bool,
 }
 
 impl Scheduler {
@@ -78,12 +91,27 @@ impl Scheduler {
     pub fn insert(&mut self, job: CronJob, wall: WallTime) {
         let previous = self.ticks.get(&job.name).filter(|old| old.job.schedule == job.schedule);
         let is_catch_up = previous.is_none_or(|old| old.is_catch_up && wall < old.next);
-        let mut tick = TickState::new(job, wall, is_catch_up, self.seed);
+        let latest = previous.map_or(wall, |old| old.at.max(wall));
+        let mut tick = TickState::new(job, latest, is_catch_up, self.seed);
         if let Some(previous) = previous.filter(|old| old.at == tick.at) {
-            tick.seen = previous.seen;
+            (tick.seen, tick.is_inherited) = (previous.seen, previous.is_inherited);
         }
+        self.replace(tick, wall);
+    }
+
+    /// Adds a job that may continue one of the crontab's previous version.
+    pub fn insert_after(&mut self, job: CronJob, past: Past, wall: WallTime) {
+        let mut tick = TickState::new(job, wall.max(past.done_until), past.is_catch_up, self.seed);
+        tick.is_inherited = tick.at <= past.done_until;
+        if tick.is_inherited && !tick.has_expired(wall) {
+            self.effects.push_back(tick.effect(Action::GiveUp(Cause::OtherVersion)));
+        }
+        self.replace(tick, wall);
+    }
+
+    fn replace(&mut self, mut tick: TickState, wall: WallTime) {
         self.remove(&tick.job.name);
-        if tick.has_expired(wall) {
+        if tick.is_inherited || tick.has_expired(wall) {
             tick.state = State::Done;
         }
         self.ticks.insert(tick.job.name.clone(), tick);
@@ -98,27 +126,22 @@ impl Scheduler {
     /// taken it. If those reads take too long, follow up with [`Self::stop_without_reads`].
     pub fn stop(&mut self) {
         self.effects.retain(|effect| !matches!(effect.action, Action::Start { .. }));
-        self.report_expired();
         for mut tick in mem::take(&mut self.ticks).into_values() {
             self.effects.extend(tick.cancel());
             if tick.is_unaccounted() {
                 tick.cause = Cause::Stopped;
-                self.last_id += 1;
-                self.effects.push_back(tick.effect(Action::Read(self.last_id)));
-                self.expired.insert(self.last_id, tick);
+                self.expired.push((None, tick));
             }
         }
+        while self.send_last_read() {}
     }
 
     /// Removes all jobs, and reports their pending ticks at once. That includes the ticks whose last read
     /// is still outstanding.
     pub fn stop_without_reads(&mut self) {
         self.stop();
-        self.report_expired();
-    }
-
-    fn report_expired(&mut self) {
-        for tick in mem::take(&mut self.expired).into_values().filter(TickState::is_unaccounted) {
+        self.effects.retain(|effect| !matches!(effect.action, Action::Read(_)));
+        for (_, tick) in self.expired.drain(..).filter(|(_, tick)| tick.is_unaccounted()) {
             self.effects.push_back(tick.effect(Action::GiveUp(Cause::Stopped)));
         }
     }
@@ -127,8 +150,12 @@ impl Scheduler {
     pub fn poll(&mut self, now: Moment, wall: WallTime) -> Option<Effect> {
         if self.effects.is_empty() {
             self.advance(wall);
-            self.in_flight.retain(|_, began_at| now < *began_at + START_TIMEOUT);
+            self.in_flight.retain(|_, start| now < start.began_at + START_TIMEOUT);
             self.begin_next(now, wall);
+            // Ticks can expire faster than a distant store responds, so only one last read is under way.
+            if self.expired.iter().all(|(read, _)| read.is_none()) {
+                self.send_last_read();
+            }
         }
         self.effects.pop_front()
     }
@@ -152,24 +179,47 @@ impl Scheduler {
         now: Moment,
         wall: WallTime,
     ) {
-        let began_at = self.in_flight.remove(&id);
-        if let Some(tick) = self.expired.remove(&id) {
-            match tick.cause_of_miss(view, wall) {
-                Some(cause) => self.effects.push_back(tick.effect(Action::GiveUp(cause))),
-                None => {
-                    if let Some(latest) = self.ticks.get_mut(&tick.job.name) {
-                        latest.reset_rank();
-                    }
-                }
-            }
-        } else if let Some(tick) = find(&mut self.ticks, State::Reading(id)) {
+        let began_at = self.in_flight.remove(&id).map_or(now, |start| start.began_at);
+        if self.expired.iter().any(|(read, _)| *read == Some(id)) {
+            self.on_last_read(id, &view, wall);
+        } else if let Some(tick) = self.ticks.values_mut().find(|it| it.state == State::Reading(id))
+        {
             let action = tick.on_read(id, view, now, wall);
             // The read has led to a process, so the start stays in flight.
             if tick.state == State::Started(id) {
-                self.in_flight.insert(id, began_at.unwrap_or(now));
+                self.in_flight.insert(id, InFlight { began_at, is_reading: false });
             }
             self.effects.extend(action.map(|action| tick.effect(action)));
         }
+    }
+
+    /// Reports the ticks of this read that nobody has taken. In an outage, it also reports those that have no
+    /// read yet, which would otherwise pile up.
+    fn on_last_read(&mut self, id: u64, view: &Result<JobView, StoreError>, wall: WallTime) {
+        let is_outage = matches!(view, Err(StoreError::Unavailable { .. }));
+        let is_covered =
+            |(read, _): &mut (Option<u64>, TickState)| read.map_or(is_outage, |read| read == id);
+        for (_, tick) in self.expired.extract_if(.., is_covered) {
+            if let Some(cause) = tick.cause_of_miss(view, wall) {
+                self.effects.push_back(tick.effect(Action::GiveUp(cause)));
+            } else if let Some(latest) = self.ticks.get_mut(&tick.job.name) {
+                latest.reset_rank();
+            }
+        }
+    }
+
+    /// Sends one read for the oldest expired tick that has none, and for the later ones of its job. Returns
+    /// false if there is no such tick.
+    fn send_last_read(&mut self) -> bool {
+        let mut unread = self.expired.iter_mut().filter(|(read, _)| read.is_none()).peekable();
+        let Some((_, oldest)) = unread.peek() else { return false };
+        self.last_id += 1;
+        let effect = oldest.effect(Action::Read(self.last_id));
+        for (read, _) in unread.filter(|(_, tick)| tick.job.name == effect.name) {
+            *read = Some(self.last_id);
+        }
+        self.effects.push_back(effect);
+        true
     }
 
     /// For the process of [`Action::Start`]: its [`final_attempt`](super::RunOptions::final_attempt).
@@ -193,9 +243,8 @@ impl Scheduler {
         if progress != Progress::Settled {
             self.in_flight.remove(&id);
         }
-        let state = State::Started(id);
-        if let Some(tick) = find(&mut self.ticks, state).or_else(|| find(&mut self.expired, state))
-        {
+        let mut ticks = self.ticks.values_mut().chain(self.expired.iter_mut().map(|(_, it)| it));
+        if let Some(tick) = ticks.find(|tick| tick.state == State::Started(id)) {
             tick.on_progress(progress);
         }
     }
@@ -203,7 +252,7 @@ impl Scheduler {
     /// The process has exited. `has_failed` means that this replica could not start the command.
     pub fn on_exit(&mut self, id: u64, has_failed: bool, now: Moment) {
         self.in_flight.remove(&id);
-        if let Some(tick) = find(&mut self.ticks, State::Started(id)) {
+        if let Some(tick) = self.ticks.values_mut().find(|tick| tick.state == State::Started(id)) {
             tick.on_exit(has_failed, now);
         }
     }
@@ -211,18 +260,16 @@ impl Scheduler {
     /// Ends the ticks that have expired, and begins those that have come.
     fn advance(&mut self, wall: WallTime) {
         for tick in self.ticks.values_mut() {
-            let was_set_back = wall < tick.at;
+            let was_set_back = tick.at.since(wall) > MAX_SET_BACK;
             if tick.state != State::Done && (tick.has_expired(wall) || was_set_back) {
                 self.effects.extend(tick.cancel());
                 if tick.is_unaccounted() && !was_set_back {
-                    self.last_id += 1;
-                    self.expired.insert(self.last_id, tick.clone());
-                    self.effects.push_back(tick.effect(Action::Read(self.last_id)));
+                    self.expired.push((None, tick.clone()));
                 }
                 tick.state = State::Done;
             }
             if was_set_back {
-                // The clock went back, so some ticks will come again. The slot record refuses those.
+                // Some ticks will come again. The slot record refuses those.
                 *tick = TickState::new(tick.job.clone(), wall, true, self.seed);
                 tick.state = State::Done;
             } else if wall >= tick.next {
@@ -232,8 +279,11 @@ impl Scheduler {
     }
 
     fn has_room(&self, now: Moment) -> bool {
-        let fresh = self.in_flight.values().filter(|began_at| now < **began_at + FRESH_TIME);
-        self.in_flight.len() < MAX_IN_FLIGHT && fresh.count() < MAX_FRESH
+        let fresh = self.in_flight.values().filter(|start| now < start.began_at + FRESH_TIME);
+        let reads = self.in_flight.values().filter(|start| start.is_reading);
+        self.in_flight.len() < MAX_IN_FLIGHT
+            && fresh.count() < MAX_FRESH
+            && reads.count() < MAX_READS
     }
 
     fn begin_next(&mut self, now: Moment, wall: WallTime) {
@@ -245,15 +295,12 @@ impl Scheduler {
             ticks.filter(|tick| matches!(tick.state, State::Waiting(until) if until <= now));
         if let Some(tick) = ready.min_by_key(|tick| tick.rank()) {
             self.last_id += 1;
-            self.in_flight.insert(self.last_id, now);
             let action = tick.begin(self.last_id, wall);
+            let is_reading = matches!(action, Action::Read(_));
+            self.in_flight.insert(self.last_id, InFlight { began_at: now, is_reading });
             self.effects.push_back(tick.effect(action));
         }
     }
-}
-
-fn find<K>(ticks: &mut BTreeMap<K, TickState>, state: State) -> Option<&mut TickState> {
-    ticks.values_mut().find(|tick| tick.state == state)
 }
 
 /// Sorts the jobs that are due at one tick. Each replica gets a different order.

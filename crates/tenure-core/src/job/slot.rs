@@ -36,6 +36,8 @@ pub struct SlotRequest {
     name: String,
     /// The instance gives up this long after its start.
     max_wait: Duration,
+    /// See [`Self::only_if_known`].
+    pub(super) must_be_known: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,6 +62,8 @@ pub(super) struct Tick {
     /// The tick passed before its scheduler started.
     pub(super) is_catch_up: bool,
     pub(super) crontab: Option<ElectionName>,
+    /// See [`SlotRequest::unless_removed`].
+    pub(super) ends_at_removal: bool,
 }
 
 /// Where the requested slot lies, relative to the recorded one.
@@ -76,7 +80,7 @@ pub(super) enum Position {
 
 impl SlotRequest {
     fn new(cadence: Cadence, started_at: WallTime, name: String) -> Self {
-        Self { cadence, started_at, name, max_wait: Duration::MAX }
+        Self { cadence, started_at, name, max_wait: Duration::MAX, must_be_known: false }
     }
 
     /// Once for this name.
@@ -114,8 +118,8 @@ impl SlotRequest {
     pub fn tick(schedule: Schedule, started_at: WallTime) -> Self {
         let at = schedule.tick_for(started_at);
         let name = schedule.zone.to_rfc3339(at);
-        let tick =
-            Tick { at, expires_at: schedule.next(at), schedule, is_catch_up: false, crontab: None };
+        let (expires_at, is_catch_up, ends_at_removal) = (schedule.next(at), false, false);
+        let tick = Tick { at, expires_at, schedule, is_catch_up, crontab: None, ends_at_removal };
         Self::new(Cadence::Tick(tick), at, name)
     }
 
@@ -137,6 +141,23 @@ impl SlotRequest {
             tick.crontab = crontab;
         }
         self
+    }
+
+    /// With `is_unnamed`, skips the tick if the job was removed from its crontab. An edit renames such a
+    /// job, so the version that has removed it may run the same tick under another name.
+    #[must_use]
+    pub fn unless_removed(mut self, is_unnamed: bool) -> Self {
+        if let Cadence::Tick(tick) = &mut self.cadence {
+            tick.ends_at_removal = is_unnamed;
+        }
+        self
+    }
+
+    /// With `is_constant`, refuses a name under which the job has not run. A word such as `fortnightly` was
+    /// probably meant as a period, and would run only once.
+    #[must_use]
+    pub fn only_if_known(self, is_constant: bool) -> Self {
+        Self { must_be_known: is_constant, ..self }
     }
 
     /// For an instance that gives up after `max_wait`. It stops yielding in time to run its own slot.
@@ -205,7 +226,7 @@ impl SlotRequest {
         run_started_at.is_none_or(|at| start.since(at) > MAX_CRON_SKEW).then_some(length)
     }
 
-    /// Whether the slot is a minimum interval, for which a start counts as done whatever its result.
+    /// Whether the slot is a minimum interval, which counts from a start whatever its result.
     pub(super) fn counts_starts(&self) -> bool {
         matches!(self.cadence, Cadence::MinInterval(_))
     }

@@ -6,6 +6,8 @@ mod rules;
 mod slots;
 #[cfg(feature = "cron")]
 mod ticks;
+#[cfg(feature = "cron")]
+mod zones;
 
 use alloc::{
     format,

@@ -135,8 +135,8 @@ pub struct SlotHolder {
 pub struct Skip {
     /// Why not.
     pub reason: SkipReason,
-    /// The slot that was taken instead. Empty for a tick that is too late ([`SkipReason::Superseded`]),
-    /// or older than its schedule ([`SkipReason::Done`]).
+    /// The slot that was taken instead. Empty for a tick that is too late or of a removed job
+    /// ([`SkipReason::Superseded`]), or older than its schedule ([`SkipReason::Done`]).
     pub holder: SlotHolder,
 }
 
@@ -181,6 +181,10 @@ pub enum StartError {
     /// A rerun would change this recorded slot, which is later than the caller's own, or of another
     /// period or time zone.
     ForeignSlot(String),
+    /// This machine's time zone is not that of the job's newest run, which was for this slot.
+    OtherZone(String),
+    /// The job has never run under this [constant name](SlotRequest::only_if_known).
+    ConstantName(String),
     /// See [`JobSpec::start_failure`].
     CannotStart,
 }

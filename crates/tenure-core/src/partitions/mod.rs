@@ -10,7 +10,6 @@
 //! **Invariant:** nothing here decides who leads. It only decides who contends, and when a leader
 //! hands over.
 
-mod count;
 mod eligible;
 mod failures;
 mod membership;
@@ -25,7 +24,6 @@ use alloc::{
 };
 use core::time::Duration;
 
-pub use count::PartitionCount;
 pub use eligible::EligibleSet;
 pub use membership::{Claim, Membership};
 pub use plan::{Capacity, plan};
@@ -67,6 +65,12 @@ pub fn seat_name(family: &str, number: u32) -> Result<ElectionName, NameError> {
 /// If the resulting name is too long or invalid.
 pub fn count_name(family: &str) -> Result<ElectionName, NameError> {
     ElectionName::new(format!("{family}/count"))
+}
+
+/// The value with which the leader of [`count_name`] publishes the count.
+pub(crate) fn count_value(partitions: u32) -> Value {
+    // Always valid: only digits.
+    Value::new(partitions.to_string()).unwrap_or_default()
 }
 
 /// The initial number of seats.

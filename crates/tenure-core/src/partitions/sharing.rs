@@ -9,12 +9,12 @@ use alloc::{collections::BTreeMap, vec, vec::Vec};
 use core::time::Duration;
 
 use super::{
-    Capacity, EligibleSet, PROBATION_CHECKS, PartitionCount,
+    Capacity, EligibleSet, PROBATION_CHECKS, count_value,
     failures::{Failures, Quarantine},
     partition::{Partition, Phase},
     seating::Seats,
 };
-use crate::{CandidateId, Moment, Value};
+use crate::{Agreement, CandidateId, Moment, Value};
 
 /// When the ready check of a vacant partition passes again here, this participant hands nothing over for this
 /// long. The others' checks may be about to pass too. Until they do, the plan gives this participant too many
@@ -48,7 +48,7 @@ pub struct PartitionBalancer {
     /// This process holds a seat. A seat with its id may also belong to an earlier incarnation.
     is_seated: bool,
     is_leaving: bool,
-    partition_count: PartitionCount,
+    partition_count: Agreement,
     /// A pending notice for the user.
     notice: Option<Action>,
     pub(super) seats: Seats,
@@ -77,7 +77,7 @@ impl PartitionBalancer {
             has_checks: false,
             is_seated: false,
             is_leaving: false,
-            partition_count: PartitionCount::new(partitions, settle_time),
+            partition_count: Agreement::new(count_value(partitions), settle_time),
             notice: None,
             seats: Seats::new(partitions),
             partitions: vec![Partition::default(); partitions as usize],
@@ -271,7 +271,7 @@ impl PartitionBalancer {
 
     /// This participant's view of the partition count.
     #[must_use]
-    pub fn division(&self) -> &PartitionCount {
+    pub fn division(&self) -> &Agreement {
         &self.partition_count
     }
 

@@ -135,6 +135,21 @@ impl Job {
     /// count. An acknowledgement postpones the time, and a removed job has none.
     #[must_use]
     pub fn overdue_at(&self) -> Option<WallTime> {
+        let recorded = self.recorded_deadline()?;
+        Some(self.deadline_after_late_success().unwrap_or(recorded))
+    }
+
+    /// [`Job::record`] keeps the schedule's deadline after an extra run, unless its success arrives after the
+    /// next run has started. Old logs must replay unchanged, so that case is decided here.
+    fn deadline_after_late_success(&self) -> Option<WallTime> {
+        let success = self.last_success().filter(|run| run.slot.as_str().is_empty())?;
+        let (token, follow_up) = self.follow_up()?;
+        let (from, to) = self.expectations.as_ref()?.deadline.unzip();
+        let is_late = token < success.token && from != self.base_deadline();
+        Some(follow_up.next_deadline.filter(|_| is_late)?).max(to)
+    }
+
+    fn recorded_deadline(&self) -> Option<WallTime> {
         let base = self.base_deadline().filter(|_| self.removed_at().is_none())?;
         let moved = self.expectations.as_ref().and_then(|it| it.deadline);
         Some(moved.filter(|(from, _)| *from == base).map_or(base, |(_, to)| to))
@@ -147,7 +162,7 @@ impl Job {
         self.last_regular_run().is_none_or(|run| run.token <= token).then_some(at)
     }
 
-    /// The crontab that last scheduled the job: its `--name`, followed since 0.1.9 by a hash of its path.
+    /// The crontab that last scheduled the job: its `--name`. 0.1.9 to 0.1.11 added a hash of its path.
     #[must_use]
     pub fn crontab(&self) -> Option<&ElectionName> {
         self.expectations.as_ref()?.crontab.as_ref()
@@ -157,6 +172,11 @@ impl Job {
     pub(crate) fn schedule(&self) -> Option<u32> {
         let declared = self.expectations.as_ref().and_then(|it| it.schedule);
         declared.or_else(|| self.runs().iter().rev().find_map(|run| run.schedule))
+    }
+
+    /// Whether a crontab has declared or restored the job since its latest scheduled run.
+    pub(crate) fn is_newly_declared(&self) -> bool {
+        self.expectations.as_ref().is_some_and(|it| it.schedule.is_some())
     }
 
     pub(super) fn is_acknowledged(&self, token: Token) -> bool {
@@ -205,7 +225,7 @@ impl Job {
 
     /// Records a run. Only the latest follow-up is kept, apart from its run.
     pub(super) fn record(&mut self, mut run: Run, deadline: Deadline, rules: MergeRules) {
-        let (follow_up, previous_deadline) = (run.follow_up.take(), self.overdue_at());
+        let (follow_up, previous_deadline) = (run.follow_up.take(), self.recorded_deadline());
         let (token, has_succeeded) = (run.token, run.result == RunResult::Succeeded);
         let is_extra = run.slot.as_str().is_empty() && deadline == Deadline::Unchanged;
         // A scheduler keeps trying to start a slot, and each try finds the same fault.
@@ -259,7 +279,7 @@ impl Job {
     }
 
     fn postpone(&mut self, deadline: Option<WallTime>) {
-        if deadline > self.overdue_at() {
+        if deadline > self.recorded_deadline() {
             self.set_deadline(deadline);
         }
     }

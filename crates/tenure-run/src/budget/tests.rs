@@ -83,7 +83,8 @@ fn drain_timeout_does_not_depend_on_the_lease() {
     for (flags, seconds) in [
         ("", 8),
         ("--ttl 1s", 8),
-        ("--stop-timeout 2s", 2),
+        ("--stop-timeout 2s", 8),
+        ("--stop-timeout 9s --ttl 20s", 9),
         ("--drain-timeout 1h", 3600),
         ("--drain-timeout 30s --stop-timeout 2s", 30),
     ] {

@@ -89,16 +89,9 @@ impl Children {
     /// cannot release leadership while it has any child. Such a process is not the command's, and
     /// may have inherited a blocked stop signal. So it is killed at once, and taken out of `tree`.
     fn kill_plugin_processes(&self, tree: &mut ProcessTree, deadline: Option<Moment>) {
-        let StoreTarget::Url(url, _) = &self.settings.store else { return };
-        if StoreProfile::of(url).kind != Some(StoreKind::Kubernetes) {
-            return;
-        }
-        let marker = format!("TENURE_PLUGIN_PARENT={}", std::process::id());
         let has_marker = |process: &mut Process| {
             deadline.is_none_or(|deadline| clock::moment() < deadline)
-                && std::fs::read(format!("/proc/{}/environ", process.pid)).is_ok_and(|environ| {
-                    environ.split(|byte| *byte == 0).any(|entry| entry == marker.as_bytes())
-                })
+                && self.is_from_plugin(process)
         };
         let processes: Vec<_> = tree.processes.extract_if(.., has_marker).collect();
         if !processes.is_empty() {
@@ -108,6 +101,15 @@ impl Children {
             );
             self.send(&processes, &[Signal::KILL.as_raw()], deadline);
         }
+    }
+
+    /// Whether a Kubernetes credential plugin has started this process.
+    pub(super) fn is_from_plugin(&self, process: &Process) -> bool {
+        let StoreTarget::Url(url, _) = &self.settings.store else { return false };
+        let marker = || format!("TENURE_PLUGIN_PARENT={}", std::process::id()).into_bytes();
+        StoreProfile::of(url).kind == Some(StoreKind::Kubernetes)
+            && std::fs::read(format!("/proc/{}/environ", process.pid))
+                .is_ok_and(|environ| environ.split(|byte| *byte == 0).any(|it| it == marker()))
     }
 
     /// Like [`Self::stop`], for the first signal of a stop.

@@ -12,6 +12,7 @@ use rustix::process::{Signal, kill_process_group};
 use serde::{Deserialize, Serialize};
 use tenure_command::{
     error::{CliResult, Failure},
+    global::{GlobalArgs, LOCAL_URL},
     output::Output,
     process::{die_with_parent, to_pid},
 };
@@ -53,11 +54,13 @@ impl Boot {
         Some(serde_json::from_str(&std::env::var(BOOT_VAR).ok()?).map_err(failure))
     }
 
-    pub(super) fn exec(self) -> CliResult<Infallible> {
+    pub(super) fn exec(self, global: &GlobalArgs) -> CliResult<Infallible> {
         die_with_parent(self.scheduler_pid, Signal::KILL).map_err(failure)?;
         signals::restore_mask(self.signal_mask).map_err(failure)?;
         let mut shell = Command::new(crontab::shell(&self.variables));
         shell.env_clear().envs(std::env::vars_os().filter(|(name, _)| !is_tenure_var(name)));
+        // The command runs on every machine, so it inherits no shared store.
+        shell.envs(global.has_local_url.then_some(("TENURE_URL", LOCAL_URL)));
         Err(failure(shell.envs(self.variables).args(["-c", &self.command]).exec()))
     }
 }

@@ -8,6 +8,7 @@ use std::{
     hash::{BuildHasher, RandomState},
     io,
     os::{fd::AsFd, unix::process::CommandExt},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -23,9 +24,11 @@ use tenure_command::{
 use tenure_core::{
     ElectionName, WallTime,
     backend::StoreError,
-    job::scheduler::{Action, Cause, Effect, JobView, Ownership, Progress, Scheduler},
+    job::scheduler::{
+        Action, Cause, Effect, JobView, Scheduler,
+        rollout::{Jobs, Step},
+    },
     timing::Drift,
-    work::Job,
 };
 use tenure_quorum::clock;
 use tenure_serve::http::Leads;
@@ -38,16 +41,14 @@ use tokio::{
 use super::{
     args::CronArgs,
     boot::{BootProcesses, BootStop},
-    command,
     crontab::{Crontab, Source},
     file,
     file_watch::{self, Content, FileWatch},
-    names,
     reader::Reader,
     reconciler::Reconciler,
+    rollout::RolloutDriver,
     start::{Reason, Start, Tick},
     tick_log::{TickLog, notice},
-    versions::Versions,
 };
 use crate::{
     machine::{End, FAILED, SIGNAL_DEBOUNCE, STOP_SIGNALS},
@@ -79,16 +80,17 @@ struct Daemon<'a> {
     file_watch: Option<FileWatch>,
     /// Tells the HTTP port which jobs to export.
     leads: Leads,
-    /// The task that lists the store's jobs after a load, until it has ended.
-    listing: JoinSet<Vec<(ElectionName, Job)>>,
-    versions: Versions,
-    /// Catch-up starts that wait for `listing`, which shows whether another version of the file ran the tick.
-    deferred: Vec<Effect>,
+    /// The task that lists the store's jobs after a load or a takeover, until it has ended.
+    listing: JoinSet<Jobs>,
+    /// `None` without `--name`. Such a file has no unnamed entries, and retires nothing.
+    rollout: Option<RolloutDriver>,
     /// The latest tick of each job that this replica could not start.
     failed_starts: BTreeMap<ElectionName, WallTime>,
     reconciler: Reconciler,
     /// The reconciler's tasks for the current file. A reload cancels them.
     reconciliations: JoinSet<()>,
+    /// Those that retire jobs. They also end when another version takes over.
+    retirements: JoinSet<()>,
     boot: BootProcesses,
     signals: &'a SignalReader,
     crontab: Crontab,
@@ -113,7 +115,7 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
     let content = file::read(source);
     let crontab = file::load(source, &content)?;
     let server = args.web.bind()?;
-    report_store(store, output);
+    notice(output, Ok(format!("starting version {VERSION} with store {}", store.describe())));
     for text in &crontab.quota_notices {
         notice(output, text.clone());
     }
@@ -133,21 +135,24 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
                 },
             )?;
         }
+        let app: Option<ElectionName> = source.app.as_ref().and_then(|app| app.parse().ok());
+        let rollout = app.clone().map(|app| RolloutDriver::start(app, &reader, store, output));
         let mut daemon = Daemon {
             source,
             output,
             file_watch: args.watch.then(|| FileWatch::new(content)),
             leads,
             listing: JoinSet::new(),
-            versions: Versions::default(),
-            deferred: Vec::new(),
+            rollout: rollout.transpose()?,
             failed_starts: BTreeMap::new(),
             reconciler: Reconciler {
                 reader: reader.clone(),
-                crontab: source.app.as_ref().and_then(|app| names::crontab_id(app, source.path)),
+                crontab: app,
+                has_taken_over: Arc::default(),
                 output,
             },
             reconciliations: JoinSet::new(),
+            retirements: JoinSet::new(),
             boot: BootProcesses::start(&crontab, signals.original_mask())?,
             signals: &signals,
             crontab: Crontab::default(),
@@ -188,6 +193,7 @@ impl Daemon<'_> {
                 }
             }
             self.reap();
+            self.run_rollout();
             self.run_effects();
             self.manager.keep_alive();
             let watchdog = self.manager.time_to_ping();
@@ -202,7 +208,9 @@ impl Daemon<'_> {
                     }
                     self.scheduler.on_read(id, view, clock::moment(), clock::wall_time());
                 }
+                () = wait_for_rollout(self.rollout.as_mut()) => {}
                 Some(jobs) = self.listing.join_next() => self.on_listed(jobs?),
+                Some(result) = self.retirements.join_next() => result?,
                 Some(result) = self.reconciliations.join_next() => result?,
                 Some(watch) = self.watches.join_next() => {
                     if let Ok(name) = watch {
@@ -241,6 +249,10 @@ impl Daemon<'_> {
     /// the store's jobs for `on_listed`.
     fn install(&mut self, crontab: Crontab, now: WallTime) {
         let previous = std::mem::replace(&mut self.crontab, crontab);
+        let entries: Vec<_> =
+            self.crontab.entries.iter().map(|entry| (entry.job.clone(), entry.deadline)).collect();
+        let rollout = self.rollout.as_mut().map(|driver| &mut driver.rollout);
+        rollout.into_iter().for_each(|rollout| rollout.load(&entries, clock::moment(), now));
         let mut removed: BTreeMap<_, _> =
             previous.entries.iter().map(|entry| (&entry.job.name, entry)).collect();
         for entry in &self.crontab.entries {
@@ -249,7 +261,9 @@ impl Daemon<'_> {
                     && previous.variables_of(old) == self.crontab.variables_of(entry)
             });
             self.log.scheduled(entry);
-            if !is_unchanged {
+            let is_open =
+                self.rollout.as_ref().is_none_or(|it| it.rollout.is_open(&entry.job.name));
+            if !is_unchanged && is_open {
                 self.scheduler.insert(entry.job.clone(), now);
             }
         }
@@ -267,47 +281,49 @@ impl Daemon<'_> {
         notice(self.output, Ok(format!("loaded {jobs} from {}", self.source.path.display())));
         self.leads.set_jobs(names);
         // Dropping the old sets cancels the previous file's tasks.
-        (self.reconciliations, self.listing) = (JoinSet::new(), JoinSet::new());
-        let entries =
-            self.crontab.entries.iter().map(|entry| (entry.job.clone(), entry.deadline)).collect();
-        self.reconciliations.spawn(self.reconciler.clone().poll(entries));
-        self.listing.spawn(self.reader.clone().jobs());
+        self.reconciliations = JoinSet::from_iter([self.reconciler.clone().poll(entries)]);
+        self.listing = JoinSet::from_iter([self.reader.clone().jobs()]);
     }
 
-    /// Compares the store's jobs with the file. Declares those that are in both, creates those that are only in
-    /// the file, and retires this application's jobs that are only in the store. Then runs the deferred starts.
-    fn on_listed(&mut self, jobs: Vec<(ElectionName, Job)>) {
-        let entries: BTreeMap<_, _> =
-            self.crontab.entries.iter().map(|it| (it.job.name.clone(), it)).collect();
-        let app = self.source.app.as_deref().unwrap_or_default();
-        let prefix = format!("{app}/");
-        let ownership = app.parse().ok().zip(self.reconciler.crontab.clone()).map(|(app, id)| {
-            let jobs = jobs.iter().map(|(name, job)| (job, entries.contains_key(name)));
-            Ownership::new(app, id, jobs, clock::wall_time())
-        });
-        let (mut present, mut new) = (Vec::new(), entries.clone());
-        for (name, job) in &jobs {
-            let view = || JobView { job: Some(job.clone()), ..JobView::default() };
-            // Older versions did not record a job's crontab. Such a job is ours only if its name was derived
-            // from our `--name`.
-            let is_derived = name.as_str().strip_prefix(&prefix).is_some_and(names::is_derived);
-            if let Some(entry) = new.remove(name) {
-                present.push((entry.job.clone(), view()));
-            } else if let Some(ownership) = &ownership
-                && ownership.is_of_app(job).unwrap_or(is_derived)
-            {
-                self.reconciliations.spawn(self.reconciler.clone().retire(
-                    name.clone(),
-                    view(),
-                    ownership.clone(),
-                ));
+    /// Schedules the unnamed entries that this replica may run.
+    fn run_rollout(&mut self) {
+        let Some(driver) = &mut self.rollout else { return };
+        while let Some(step) = driver.poll() {
+            match step {
+                Step::Open(job, past) => self.scheduler.insert_after(job, past, clock::wall_time()),
+                Step::Close(name) => self.scheduler.remove(&name),
+                _ => self.listing = JoinSet::from_iter([self.reader.clone().jobs()]),
             }
         }
-        let new = new.into_values().map(|entry| (entry.job.clone(), entry.deadline)).collect();
+        let has_taken_over = driver.rollout.has_taken_over();
+        self.reconciler.has_taken_over.store(has_taken_over, Ordering::Relaxed);
+        if !has_taken_over {
+            self.retirements = JoinSet::new();
+        }
+        self.leads.set_crontab_waiting(driver.rollout.has_waited_too_long(clock::moment()));
+    }
+
+    /// Compares the store's jobs with the file's named entries. Declares those that are in both, and creates those
+    /// that are only in the file. After a takeover, also retires this application's jobs that the file lacks.
+    fn on_listed(&mut self, mut jobs: Jobs) {
+        let view = |job| JobView { job: Some(job), ..JobView::default() };
+        let (mut present, mut new) = (Vec::new(), Vec::new());
+        for entry in &self.crontab.entries {
+            match jobs.remove(&entry.job.name) {
+                _ if entry.job.is_unnamed => {}
+                Some(job) => present.push((entry.job.clone(), view(job))),
+                None => new.push((entry.job.clone(), entry.deadline)),
+            }
+        }
         self.reconciliations.spawn(self.reconciler.clone().create_all(new));
         self.reconciliations.spawn(self.reconciler.clone().declare_all(present));
-        self.versions = Versions::new(&prefix, &entries.into_keys().collect(), jobs);
-        std::mem::take(&mut self.deferred).into_iter().for_each(|effect| self.execute(effect));
+        if let Some(app) = &self.reconciler.crontab
+            && self.reconciler.has_taken_over.load(Ordering::Relaxed)
+        {
+            let retire = |(name, job)| self.reconciler.clone().retire(name, view(job));
+            jobs.retain(|_, job| job.belongs_to(app));
+            self.retirements = jobs.into_iter().map(retire).collect();
+        }
     }
 
     fn run_effects(&mut self) {
@@ -328,10 +344,6 @@ impl Daemon<'_> {
                 if let Some((pid, _)) = self.children.iter().find(|(_, child)| child.id == id) {
                     send(*pid, CANCEL_SIGNAL);
                 }
-                let has_id = |it: &mut Effect| matches!(it.action, Action::Start { id: own, .. } if own == id);
-                if self.deferred.extract_if(.., has_id).count() > 0 {
-                    self.scheduler.on_exit(id, false, clock::moment());
-                }
             }
             // The job is no longer in the file.
             (_, None) => {}
@@ -344,26 +356,13 @@ impl Daemon<'_> {
                     .insert(entry.job.name.clone(), watch)
                     .inspect(AbortHandle::abort);
             }
-            // Editing an unnamed entry changes its derived name, so it may have run this tick under its old one.
-            (action @ Action::Start { is_catch_up: true, .. }, _)
-                if !self.listing.is_empty()
-                    && names::is_derived(command::base_name(name.as_str())) =>
-            {
-                self.deferred.push(Effect { name, tick, action });
-            }
-            (Action::Start { id, is_catch_up: true, .. }, Some(entry))
-                if self.versions.was_replaced(&name, tick) =>
-            {
-                self.log.replaced(entry, tick);
-                self.scheduler.on_progress(id, Progress::Settled);
-                self.scheduler.on_exit(id, false, clock::moment());
-            }
             (Action::Start { id, is_catch_up, stays_queued }, Some(entry)) => {
                 let reason = Reason::Tick(Tick {
                     id,
                     at: tick,
                     is_catch_up,
                     stays_queued,
+                    is_unnamed: entry.job.is_unnamed,
                     has_failed_to_start: self.failed_starts.get(&name) == Some(&tick),
                     final_attempt: self.scheduler.final_attempt(&name),
                     crontab: self.reconciler.crontab.clone(),
@@ -398,7 +397,13 @@ impl Daemon<'_> {
                 }
                 self.log.delayed(entry, tick, cause);
             }
-            (Action::GiveUp(cause), Some(entry)) => self.log.given_up(entry, tick, &cause),
+            (Action::GiveUp(cause), Some(entry)) => {
+                if let Some(driver) = self.rollout.as_mut().filter(|_| cause == Cause::OtherVersion)
+                {
+                    driver.rollout.on_removed(clock::moment());
+                }
+                self.log.given_up(entry, tick, &cause);
+            }
         }
     }
 
@@ -428,6 +433,7 @@ impl Daemon<'_> {
     /// Reports the ticks that no replica is known to have taken.
     async fn stop_scheduler(&mut self) {
         (self.reads, self.reconciliations) = (JoinSet::new(), JoinSet::new());
+        self.retirements = JoinSet::new();
         self.scheduler.stop();
         self.run_effects();
         let deadline = time::Instant::now() + FINAL_READ_TIMEOUT;
@@ -446,6 +452,9 @@ impl Daemon<'_> {
         let started_at = clock::moment();
         self.reap();
         self.stop_scheduler().await;
+        if let Some(rollout) = self.rollout.take() {
+            rollout.close().await;
+        }
         let mut boot_stop = BootStop::new(self.source.shared.clone());
         while !self.children.is_empty() || !self.boot.is_empty() {
             time::sleep(DRAIN_POLL_INTERVAL).await;
@@ -476,13 +485,11 @@ fn service_manager(output: Output) -> ServiceManager {
     })
 }
 
-fn report_store(store: &StoreTarget, output: Output) {
-    let text = format!("starting version {VERSION} with store {}", store.describe());
-    if matches!(store, StoreTarget::Url(..)) {
-        return notice(output, Ok(text));
+async fn wait_for_rollout(driver: Option<&mut RolloutDriver>) {
+    match driver {
+        Some(driver) => driver.changed().await,
+        None => std::future::pending().await,
     }
-    let warning = format!("{text}: without --url or TENURE_URL, each machine runs every tick");
-    notice(output, Err(warning));
 }
 
 /// The process is a child that has not been reaped, so its id is still its own.

@@ -28,7 +28,7 @@ use crate::{
 const JOB_FLAGS: &str = "time-limit attempts backoff expect-every wait no-wait drain-timeout stop-timeout \
     stop-signal signal-scope kill-margin ttl drift realtime delay priority value cwd env clear-env cgroup check \
     check-interval check-fail check-start-period ready-check eligible-check on-promote on-demote on-loss \
-    on-failure label-output hook-timeout events-file wait-children";
+    on-failure label-output hook-timeout events-file wait-children stop-children";
 
 /// The flags of `tenure cron` that apply to all entries.
 #[derive(Debug, Clone, Default, Args)]
@@ -38,9 +38,13 @@ pub(super) struct SharedFlags {
     /// lengthen the default [default: 15s] [env: TENURE_TTL=]
     #[arg(long, value_name = "DUR[..DUR]", value_parser = args::lease)]
     ttl: Option<TtlRange>,
-    /// Let every job last until its background processes have ended, too
+    /// Let every job wait for the daemons that it starts too, unless its entry says otherwise
     #[arg(long)]
     wait_children: bool,
+    /// Stop a job's background processes when its command exits, unless its entry says otherwise or
+    /// ends in &
+    #[arg(long, conflicts_with = "wait_children")]
+    stop_children: bool,
     /// How long a job gets to finish after SIGTERM, and then again to stop, unless its entry says
     /// otherwise [default: 8s]
     #[arg(long, value_name = "DUR", value_parser = args::duration)]
@@ -61,7 +65,10 @@ pub(super) struct SharedFlags {
 impl SharedFlags {
     pub(super) fn apply_to(&self, options: &mut Options) {
         options.timing.ttl = options.timing.ttl.or(self.ttl);
-        options.job.wait_children |= self.wait_children;
+        let job = &mut options.job;
+        if !job.wait_children && !job.stop_children {
+            (job.wait_children, job.stop_children) = (self.wait_children, self.stop_children);
+        }
         options.child.label_output |= self.label_output;
         options.hooks.on_failure = options.hooks.on_failure.take().or(self.on_failure.clone());
         options.timing.drain_timeout = options.timing.drain_timeout.or(self.drain_timeout);

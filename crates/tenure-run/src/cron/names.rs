@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use tenure_core::{ElectionName, hash::fnv1a};
+use tenure_core::hash::fnv1a;
 
 use super::command;
 
@@ -16,11 +16,6 @@ pub(super) fn app_of(file: &Path) -> String {
     format!("cron-{}", hash(path.as_os_str().as_encoded_bytes()))
 }
 
-/// Tells a file from others with the same `--name`, unless that is too long.
-pub(super) fn crontab_id(app: &str, file: &Path) -> Option<ElectionName> {
-    format!("{app}/{}", app_of(file)).parse().or_else(|_| app.parse()).ok()
-}
-
 pub(super) fn derive(app: &str, schedule: &str, zone: Option<&str>, command: &str) -> String {
     let is_valid = |word: &&str| {
         word.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -29,13 +24,6 @@ pub(super) fn derive(app: &str, schedule: &str, zone: Option<&str>, command: &st
     let word = command::program(command).map(command::base_name).filter(is_valid).unwrap_or("job");
     let hash = hash([schedule, zone.unwrap_or_default(), command].join("\n").as_bytes());
     format!("{app}/{word:.MAX_WORD_LEN$}-{hash}")
-}
-
-/// Whether the part of a name after `APP/` has the derived form.
-pub(super) fn is_derived(suffix: &str) -> bool {
-    suffix.rsplit_once('-').is_some_and(|(word, hash)| {
-        !word.contains('/') && hash.len() == HASH_LEN && hash.chars().all(|c| c.is_ascii_hexdigit())
-    })
 }
 
 fn hash(bytes: &[u8]) -> String {

@@ -281,10 +281,11 @@ impl<'a> Parser<'a> {
             });
             return Ok(());
         };
+        let is_unnamed = name.is_none();
         let name = self.register_name(name, &expression, written)?;
         let flags = if flags.is_empty() { Vec::new() } else { command_line::parse(flags)?.0 };
         self.add_job(
-            name,
+            (name, is_unnamed),
             schedule,
             EntryText { schedule: expression, zone: self.zone.clone(), flags, command },
         )
@@ -357,7 +358,7 @@ impl<'a> Parser<'a> {
 
     fn add_job(
         &mut self,
-        name: ElectionName,
+        (name, is_unnamed): (ElectionName, bool),
         schedule: Schedule,
         text: EntryText,
     ) -> Result<(), String> {
@@ -396,6 +397,7 @@ impl<'a> Parser<'a> {
                 max_attempts: settings.job.max_attempts,
                 backoff: settings.job.backoff,
                 needs_candidate: flags::needs_candidate(&settings),
+                is_unnamed,
             },
             text,
             variable_count: self.crontab.variables.len(),

@@ -15,10 +15,14 @@ use tenure_command::{
 use tenure_core::{
     ElectionName, Span, Token,
     backend::StoreError,
-    job::scheduler::JobView,
+    job::scheduler::{
+        JobView,
+        rollout::{Jobs, Request, Response},
+    },
     timing::Drift,
-    work::{Job, JobUpdate},
+    work::JobUpdate,
 };
+use tenure_quorum::wire::ClientRequest;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -68,6 +72,15 @@ impl Reader {
         Ok(Self { elector, timeout: global.request_timeout().saturating_mul(3) })
     }
 
+    /// Waits for the connection. A store that refuses it also refuses every start, so that wait never ends.
+    pub(super) async fn connected(&mut self) -> Elector {
+        let elector = self.elector.wait_for(Result::is_ok).await.map(|it| it.clone());
+        match elector {
+            Ok(Ok(elector)) => elector,
+            _ => std::future::pending().await,
+        }
+    }
+
     fn elector(&self) -> Result<Elector, StoreError> {
         self.elector.borrow().clone().map_err(|failure| match failure.exit {
             Exit::Unavailable => StoreError::Unavailable { why: failure.reason },
@@ -89,25 +102,44 @@ impl Reader {
         self.elector().map_err(tenure::Error::Work)?.update_job(name.clone(), update).await
     }
 
+    /// The jobs with this prefix whose records are readable.
+    async fn list(&mut self, prefix: &str) -> Result<Jobs, tenure::Error> {
+        let elector = self.connected().await;
+        // A node reads its own ledger, which may lag.
+        if let Some(client) = elector.client() {
+            client.ask(ClientRequest::Confirm).await?;
+        }
+        let jobs = elector.jobs(prefix).await?.into_iter();
+        Ok(jobs.filter_map(|(name, job)| Some((name, job.ok()?))).collect())
+    }
+
     /// All jobs, once the store responds. Empty if it refuses to list them.
-    pub(super) async fn jobs(mut self) -> Vec<(ElectionName, Job)> {
-        // A store that refuses the connection also refuses every start.
-        let Ok(Ok(elector)) = self.elector.wait_for(Result::is_ok).await.map(|it| it.clone())
-        else {
-            return Vec::new();
-        };
+    pub(super) async fn jobs(mut self) -> Jobs {
         loop {
-            match elector.jobs("").await {
+            match self.list("").await {
                 Err(error) if error.is_retryable() => sleep(RECONNECT_DELAY).await,
-                Err(_) => return Vec::new(),
-                Ok(jobs) => {
-                    return jobs
-                        .into_iter()
-                        .filter_map(|(name, job)| Some((name, job.ok()?)))
-                        .collect();
-                }
+                jobs => return jobs.unwrap_or_default(),
             }
         }
+    }
+
+    /// Sends a request of the crontab with this `--name`.
+    pub(super) async fn send(
+        mut self,
+        app: ElectionName,
+        request: Request,
+    ) -> Result<Response, StoreError> {
+        let response = match request {
+            Request::List => self.list(&format!("{app}/")).await.map(Response::Jobs),
+            Request::Read(name) => return Ok(Response::View(self.read(name).await?.into())),
+            Request::Update(name, update) => {
+                self.update(&name, update).await.map(|()| Response::Updated)
+            }
+        };
+        response.map_err(|error| match error.to_string() {
+            why if error.is_retryable() => StoreError::Unavailable { why },
+            why => StoreError::Refused { why },
+        })
     }
 
     /// Returns once the tenure with this token may have ended.

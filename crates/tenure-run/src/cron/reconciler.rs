@@ -2,7 +2,10 @@
 //! [`JobView::reconcile`] and [`JobView::reconcile_missing`] decide what to write.
 
 use std::{
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
@@ -11,7 +14,7 @@ use tenure_command::{log::outage, output::Output};
 use tenure_core::{
     ElectionName,
     backend::StoreError,
-    job::scheduler::{CronJob, JobView, Ownership},
+    job::scheduler::{CronJob, JobView},
     work::Deadline,
 };
 use tenure_quorum::clock;
@@ -26,7 +29,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(super) struct Reconciler {
     pub(super) reader: Reader,
+    /// The `--name`.
     pub(super) crontab: Option<ElectionName>,
+    /// This version has taken over. Until then, a record for a new unnamed entry would let that run.
+    pub(super) has_taken_over: Arc<AtomicBool>,
     pub(super) output: Output,
 }
 
@@ -53,6 +59,16 @@ impl Reconciler {
         deadline: Deadline,
     ) -> Result<(), StoreError> {
         let view = self.reader.clone().read(entry.name.clone()).await?;
+        if entry.is_unnamed
+            && !self.has_taken_over.load(Ordering::Relaxed)
+            && !view
+                .job
+                .as_ref()
+                .zip(self.crontab.as_ref())
+                .is_some_and(|(job, app)| job.is_in_force(app))
+        {
+            return Ok(());
+        }
         // A reset of the store has removed the record. Without one, no alarm would notice a missing run.
         if view.job.is_none()
             && let Some(update) =
@@ -98,27 +114,19 @@ impl Reconciler {
         }
     }
 
-    /// Removes a job that is not in the file, and does so again if another replica was still running it.
-    pub(super) async fn retire(self, name: ElectionName, mut view: JobView, ownership: Ownership) {
+    /// Removes a job that is not in the file, and does so again if a replica of another version runs it.
+    pub(super) async fn retire(self, name: ElectionName, mut view: JobView) {
         let mut is_loading = true;
         while let Some(job) = &view.job
             && let Some((update, mut delay)) =
                 view.reconcile_missing(is_loading, clock::wall_time())
         {
-            if job.removed_at().is_none() && !ownership.may_retire(job, clock::wall_time()) {
-                let text = format!(
-                    "keeping job {name}: it is not in this file, but another file or command ran it last; if nothing runs it any more: tenure forget {name}"
-                );
-                return notice(self.output, Err(text));
+            if !self.crontab.as_ref().is_some_and(|app| job.belongs_to(app)) {
+                return;
             }
             if let Some(update) = update {
                 match self.reader.update(&name, update).await {
-                    Ok(()) => {
-                        let text = format!(
-                            "removed job {name}: it is no longer in the file, and raises no alarm unless it runs again; to drop its history: tenure forget {name}"
-                        );
-                        notice(self.output, Err(text));
-                    }
+                    Ok(()) => log_removal(&name, self.output),
                     Err(Error::Work(StoreError::Refused { why })) => {
                         return self.advise_forget(&name, &why);
                     }
@@ -142,4 +150,11 @@ impl Reconciler {
         );
         notice(self.output, Err(advice));
     }
+}
+
+pub(super) fn log_removal(name: &ElectionName, output: Output) {
+    let text = format!(
+        "removed job {name}: it is no longer in the file, and raises no alarm unless it runs again; to drop its history: tenure forget {name}"
+    );
+    notice(output, Err(text));
 }

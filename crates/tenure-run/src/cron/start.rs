@@ -56,6 +56,7 @@ pub(super) struct Tick {
     pub(super) at: WallTime,
     pub(super) is_catch_up: bool,
     pub(super) stays_queued: bool,
+    pub(super) is_unnamed: bool,
     pub(super) has_failed_to_start: bool,
     pub(super) final_attempt: Option<Token>,
     pub(super) crontab: Option<ElectionName>,
@@ -97,7 +98,8 @@ impl Start {
         {
             options.script = command::leading_path(&text.command);
         }
-        options.job.wait_children |= command::ends_in_background(&text.command, shell);
+        options.job.wait_children |=
+            !options.job.stop_children && command::ends_in_background(&text.command, shell);
         options.command = vec![shell.into(), "-c".into(), text.command.into()];
         options.child.env.splice(..0, variables);
         options.entry = Some(location.clone());
@@ -136,7 +138,8 @@ impl Start {
                     next: schedule.next(tick.at),
                     request: SlotRequest::tick(schedule, tick.at)
                         .with_max_delay(max_delay, tick.is_catch_up)
-                        .with_crontab(tick.crontab),
+                        .with_crontab(tick.crontab)
+                        .unless_removed(tick.is_unnamed),
                     stays_queued: tick.stays_queued,
                     has_failed_to_start: tick.has_failed_to_start,
                     final_attempt: tick.final_attempt,

@@ -75,11 +75,6 @@ impl TickLog {
         self.emit(entry, tick, &Event::Refused { reason });
     }
 
-    pub(super) fn replaced(&mut self, entry: &Entry, tick: WallTime) {
-        let description = "another version of the crontab was running at that time".into();
-        self.emit(entry, tick, &Event::TickSkipped { reason: "other_version", description });
-    }
-
     pub(super) fn given_up(&mut self, entry: &Entry, tick: WallTime, cause: &Cause) {
         let job = &entry.job;
         let (reason, description) = cause.describe(&job.name);

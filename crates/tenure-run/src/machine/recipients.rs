@@ -39,6 +39,7 @@ pub(crate) struct Process {
     pub(crate) pid: u32,
     pub(crate) parent: u32,
     pub(crate) group: u32,
+    pub(crate) session: u32,
     /// Exited, but not yet reaped.
     pub(crate) is_zombie: bool,
     pub(crate) is_shell: bool,

@@ -52,6 +52,7 @@ fn parse_stat(pid: u32, stat: &str) -> Option<Process> {
         parent: field(4)?.parse().ok()?,
         // A process that is being reaped has the group -1.
         group: field(5)?.parse().unwrap_or(0),
+        session: field(6)?.parse().unwrap_or(0),
         start_time: field(22)?.parse().ok()?,
         ignored_signals: field(33)?.parse().ok()?,
         caught_signals: field(34)?.parse().ok()?,
@@ -161,7 +162,7 @@ pub(crate) fn is_shell(command_line: &str) -> bool {
 ///
 /// In an outage, every supervisor of the host gets here at once. So this scans `/proc` only if the
 /// tree is too large, keeps changing, or cannot be walked.
-fn live_descendants(root: u32, excluded: &[u32]) -> io::Result<Vec<Process>> {
+pub(crate) fn live_descendants(root: u32, excluded: &[u32]) -> io::Result<Vec<Process>> {
     // Without a child there is no descendant. `NOWAIT` checks that without reaping one.
     let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     if root == std::process::id() && matches!(waitid(WaitId::All, peek), Err(Errno::CHILD)) {
@@ -228,6 +229,11 @@ pub(crate) fn group_of(pid: u32) -> Option<u32> {
     let pid = i32::try_from(pid).ok().map(nix::unistd::Pid::from_raw)?;
     let group = nix::unistd::getpgid(Some(pid)).ok()?;
     u32::try_from(group.as_raw()).ok().filter(|group| *group > 0)
+}
+
+/// This process's session. `/proc` shows one outside this PID namespace as 0.
+pub(crate) fn own_session() -> Option<u32> {
+    Some(read_stat(std::process::id())?.session)
 }
 
 /// This process's group. See [`group_of`].
@@ -351,7 +357,7 @@ mod tests {
         let stat =
             "7 (a) Z 1 (b) S 3 5 7 0 -1 4 1 0 0 0 0 0 0 0 20 0 1 0 991 1 1 0 0 0 0 0 0 0 0 6 0";
         let entry = parse_stat(7, stat).unwrap();
-        let expected = Process { pid: 7, parent: 3, group: 5, ..Process::default() };
+        let expected = Process { pid: 7, parent: 3, group: 5, session: 7, ..Process::default() };
         assert_eq!(entry, Process { start_time: 991, ignored_signals: 6, ..expected });
         assert_eq!(parse_stat(7, "7 (x"), None);
         assert!(read_stat(std::process::id()).is_some() && proc_matches_namespace());

@@ -186,10 +186,10 @@ impl Event {
                 warn!(target: NOTICE, slot, failed, rerun, "--again claimed a new slot, so its scheduled run will be skipped; the failed slot stays failed");
             }
             Self::SlotMismatch { previous, .. } if is_tick => {
-                warn!(target: NOTICE, previous, "schedule differs from the previous run; unless you edited it, give all replicas the same file and CRON_TZ");
+                warn!(target: NOTICE, previous, "schedule differs from the previous run; unless you edited it, give all replicas the same file and tzdata, and reload them");
             }
             Self::SlotMismatch { slot, previous } => {
-                warn!(target: NOTICE, slot, previous, "previous run had another period or time zone, so the job can run twice; give all hosts one zone, as in 1d@UTC");
+                warn!(target: NOTICE, slot, previous, "previous run had another period or time zone; unless you changed it, give all hosts the same --once-per and tzdata");
             }
             Self::SlotOvertaken { slot, leader: None, rerun } => {
                 error!(slot, rerun, "skipping run: the job is paused, and a later slot has begun");

@@ -146,9 +146,13 @@ pub(crate) struct JobArgs {
     /// Stop the command if it runs for longer than this, and exit with 118
     #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
     pub(crate) time_limit: Option<Duration>,
-    /// After the command exits, wait for its background processes instead of stopping them
+    /// After the command exits, wait for all its background processes. Without this, a job or a lock
+    /// stops the daemons among them, and a service stops them all
     #[arg(long)]
     pub(crate) wait_children: bool,
+    /// After the command exits, stop its background processes instead of waiting for them
+    #[arg(long, conflicts_with = "wait_children")]
+    pub(crate) stop_children: bool,
     /// Report the job as overdue after this long without a success; `never` removes that deadline
     #[arg(long, value_name = "DUR", value_parser = slots::deadline)]
     pub(crate) expect_every: Option<Deadline>,

@@ -19,7 +19,7 @@ use std::{
 
 use tenure::{
     Campaign, Elector, Error, Leadership,
-    internal::{CandidateExt, LeadExt},
+    internal::{CandidateExt, LeadExt, partitioned_instance, wait_for_partitions},
 };
 use tenure_command::{error::Failure, store};
 use tenure_core::{
@@ -41,7 +41,7 @@ use super::{
     lease::SharedLease,
     pause::{report_pause_at_end, report_pauses},
     reports::{Reporter, ServiceUpdates},
-    siblings::{is_count_published, observe_slots, warn_if_both_forms_run},
+    siblings::{may_partition_work, observe_slots},
 };
 use crate::{
     settings::{Settings, WorkKind, options::Options},
@@ -102,6 +102,8 @@ enum WaitOutcome {
 enum Retry {
     After(Duration),
     Job(Wait),
+    /// Once the service no longer runs with partitions.
+    AfterPartitions,
 }
 
 impl Campaigner {
@@ -159,6 +161,10 @@ impl Campaigner {
                         match retry {
                             Retry::After(delay) => tokio::time::sleep(delay).await,
                             Retry::Job(wait) => self.job.driver.wait(wait).await,
+                            Retry::AfterPartitions => {
+                                wait_for_partitions(&self.elector, self.settings.election.as_str())
+                                    .await;
+                            }
                         }
                     };
                     tokio::select! {
@@ -344,9 +350,6 @@ impl Campaigner {
         }
         let reporter = (is_quorum || is_permanent)
             .then(|| Reporter::start(leadership.lead(), self.job.kind, self.updates.clone()));
-        if self.job.kind == WorkKind::Service && self.settings.partition.is_none() {
-            warn_if_both_forms_run(&self.elector, &self.settings.election, false);
-        }
         // A signal or `--wait` ends the retries of a job's start.
         // If such a command comes first, it is kept in `early_command` for the loop below.
         let (started, mut early_command) = tokio::select! {
@@ -458,10 +461,21 @@ impl Campaigner {
     /// Takes the socket lock, waits for the eligibility check and takes the slot, before the
     /// supervisor learns of the election.
     async fn on_elected(&mut self, leadership: &Leadership) -> Result<StoreEvent, Retry> {
-        if !is_count_published(&self.elector, &self.settings).await {
+        if !may_partition_work(&self.elector, &self.settings).await {
             return Err(Retry::After(COUNT_RETRY_DELAY));
         }
         let election = leadership.election().clone();
+        if self.job.kind == WorkKind::Service
+            && self.settings.partition.is_none()
+            && self.settings.options.candidate.slots == 1
+            && let Some(other) = partitioned_instance(&self.elector, election.as_str()).await
+        {
+            let reason = format!(
+                "{other} runs {election} with --partitions; this instance starts once all of those have stopped"
+            );
+            self.events.send(StoreEvent::Refused(reason, false));
+            return Err(Retry::AfterPartitions);
+        }
         let lock = match self.elector.lock_of(&election) {
             Ok(lock) => lock,
             // Without a copy of the file lock, the command could outlive the tenure.

@@ -29,25 +29,21 @@ impl Supervisor {
         if self.workload.children.command_pid().is_none() {
             self.workload.safeguards.clear_group_if_empty();
         }
+        self.poll_background(has_exits);
         if has_exits {
             self.handle(Input::ChildrenAdopted);
         }
     }
 
     pub(super) fn on_child_exit(&mut self, pid: u32, status: End) {
-        let waits =
-            self.settings.options.job.wait_children && self.machine.phase() == Phase::Running;
-        match self.workload.children.on_exit(pid) {
-            Some((ChildKind::Command, _)) if waits => {
-                self.workload.children.reclaim_terminal();
-                self.deferred_exit = Some(status);
-            }
-            Some((kind, output)) => self.on_exit_of(kind, status, output),
-            None => {}
+        if let Some((kind, output)) = self.workload.children.on_exit(pid)
+            && !(kind == ChildKind::Command && self.defer_exit(status))
+        {
+            self.on_exit_of(kind, status, output);
         }
     }
 
-    fn on_exit_of(&mut self, kind: ChildKind, status: End, output: String) {
+    pub(super) fn on_exit_of(&mut self, kind: ChildKind, status: End, output: String) {
         let (code, signal) = match status {
             End::Code(code) => (Some(code), None),
             End::Signal(signal) => (None, Some(signal)),
@@ -102,12 +98,7 @@ impl Supervisor {
         self.workload.children.clear();
         // Even if this instance keeps leading without a command, the group id may now be reused.
         self.workload.safeguards.set_group(None);
-        if let Some(status) = self.deferred_exit.take() {
-            // Background processes have no result, but work that a safeguard killed is no success.
-            let status =
-                if self.workload.safeguards.shm.was_killed() { End::Signal(9) } else { status };
-            self.on_exit_of(ChildKind::Command, status, String::new());
-        }
+        self.report_deferred_exit();
         self.finish_run();
         self.handle(Input::TreeEmpty);
         self.event_log.emit_all(self.tenure.restart_event(&self.machine));

@@ -220,6 +220,22 @@ pub(super) fn start_failure(settings: &Settings, error: StartError) -> Failure {
             format!("{slot} is later than its own, or has another period or time zone"),
             "use the job's own --once-per and time zone, as in 1d@Europe/Berlin; cron's TZ may differ from yours",
         ),
+        StartError::OtherZone(slot) => Failure::new(
+            Exit::Internal,
+            "this machine's time zone differs from that of the job's earlier runs",
+            format!("the last run was for {slot}, so the job would run at other times here"),
+            if settings.options.is_cron {
+                "name the zone in the crontab, as in CRON_TZ=Europe/Berlin; or give all machines the same TZ"
+            } else {
+                "name the zone on all machines, as in --once-per 1d@Europe/Berlin"
+            },
+        ),
+        StartError::ConstantName(name) => Failure::new(
+            Exit::Internal,
+            format!("--once-per {name} is no period, schedule or version"),
+            "as a name it would run once, and every later start would be skipped",
+            "give a period such as 2w, or a schedule such as '0 3 * * mon-fri'; to run only once, give a version such as v1",
+        ),
         StartError::NothingFailed(None) | StartError::CannotStart => nothing_to_rerun(
             "this store has no slot of this job",
             "check the job's name, and --url or TENURE_URL",

@@ -93,6 +93,8 @@ pub enum Condition {
     Unstable,
     /// The service is running again after a single crash.
     Restarted,
+    /// A version of a crontab has waited for ten minutes to take over.
+    CrontabWaiting,
     /// The name runs both with and without partitions.
     RunsTwice,
     /// A paused service has lost its leader.
@@ -153,6 +155,7 @@ impl Condition {
             Self::NoFailover => ("no_failover", "no failover", Warning),
             Self::Unstable => ("unstable", "repeated failures", Warning),
             Self::Restarted => ("restarted", "running again", Warning),
+            Self::CrontabWaiting => ("crontab_waiting", "crontab waits", Warning),
             Self::RunsTwice => ("runs_twice", "runs twice", Warning),
             Self::PausedWithoutLeader => ("paused_without_leader", "paused, no leader", Warning),
             Self::NeverRun => ("never_run", "never run", Unknown),

@@ -67,6 +67,7 @@ pub(crate) struct ScrapeSnapshot {
     /// The quorum or store can commit.
     pub(crate) is_store_up: bool,
     pub(crate) is_crontab_valid: Option<bool>,
+    pub(crate) is_crontab_waiting: Option<bool>,
     /// The node's view of the cluster. `None` if it did not respond.
     pub(crate) cluster: Option<ClusterView>,
     pub(crate) voters: usize,
@@ -248,6 +249,9 @@ impl Metrics {
         let help = "Whether tenure cron accepted its file when it last read it";
         let is_valid = snapshot.is_crontab_valid.map(i64::from);
         scrape.gauge("tenure_cron_last_reload_successful", help, is_valid);
+        let help =
+            "Whether tenure cron has waited for ten minutes to take over from another version";
+        scrape.gauge("tenure_cron_waiting", help, snapshot.is_crontab_waiting.map(i64::from));
         let build: Gauges = scrape.family("tenure_build_info", "Version of this program");
         build.get_or_create(&vec![label("version", env!("CARGO_PKG_VERSION"))]).set(1);
         // A node reports the renewals that it serves, and any other process its own.

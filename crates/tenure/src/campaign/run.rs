@@ -6,7 +6,7 @@ use tenure_core::ledger::Refusal;
 use super::{ServiceEnd, ServiceRecorder, WITHDRAW_TIMEOUT};
 use crate::{
     Campaign, Candidate, Error, Event, EventKind, Lead, Leadership, Loss, Lost, leadership::Role,
-    system,
+    partitions::forms, system,
 };
 
 /// Delay before retrying a campaign whose candidate id is in use.
@@ -199,6 +199,26 @@ impl Candidate {
         }
     }
 
+    /// Like [`Self::wait_until_elected`], but a service also waits while its name runs with partitions.
+    async fn wait_until_free_to_work(&self, campaign: &mut Campaign) -> Result<Leadership, Error> {
+        loop {
+            let leadership = self.wait_until_elected(campaign).await?;
+            let (elector, election) = (&self.elector, self.election.as_str());
+            // A `mem://` store serves one program, which has one form.
+            if self.is_service != Some(true) || elector.shared().mem_store.get().is_some() {
+                return Ok(leadership);
+            }
+            let Some(other) = forms::partitioned_instance(elector, election).await else {
+                return Ok(leadership);
+            };
+            tracing::warn!(election, %other, "waiting until the instances with partitions have stopped");
+            drop(leadership);
+            campaign.request_withdrawal();
+            forms::wait_for_partitions(elector, election).await;
+            *campaign = self.clone().start()?;
+        }
+    }
+
     /// Sleeps on the same clock that the work uses.
     pub(crate) async fn sleep(&self, duration: Duration) {
         if !duration.is_zero() && system::paused_runtime().is_some() {
@@ -312,7 +332,7 @@ impl<H> Runner<H> {
                     campaign.withdraw(WITHDRAW_TIMEOUT).await;
                     return Ok(Err(stop_value));
                 }
-                elected = candidate.wait_until_elected(&mut campaign) => elected?,
+                elected = candidate.wait_until_free_to_work(&mut campaign) => elected?,
             };
             let lead = leadership.lead();
             let mut recorder = candidate.record_service(&lead);

@@ -189,6 +189,10 @@ pub(super) fn to_error(error: StartError) -> Error {
         StartError::ForeignSlot(slot) => Error::Job(format!(
             "its newest slot, {slot}, is later, or of another period or time zone"
         )),
+        StartError::OtherZone(slot) => {
+            Error::Job(format!("its newest slot, {slot}, is of another time zone"))
+        }
+        StartError::ConstantName(name) => Error::Job(format!("it has never run for {name}")),
         StartError::CannotStart => Error::Job("its work cannot start".into()),
     }
 }

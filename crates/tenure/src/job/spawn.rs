@@ -107,6 +107,7 @@ impl<C: Clone + Send + Into<BackgroundElector> + 'static> JobBuilder<C> {
             max_attempts: self.spec.max_attempts,
             backoff: self.spec.backoff,
             needs_candidate: false,
+            is_unnamed: false,
         };
         let seed = system::random_incarnation().map_err(Error::Thread)?.get();
         let mut scheduler = Scheduler::new(seed);

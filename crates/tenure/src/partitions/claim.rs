@@ -5,7 +5,7 @@ use core::{future::poll_fn, task::Poll, time::Duration};
 use tenure_core::partitions::Claim;
 use tokio::task::JoinSet;
 
-use super::{Participant, drain};
+use super::{Participant, drain, forms};
 use crate::{Campaign, Error, Leadership};
 
 /// How long to wait for the store to confirm a withdrawal.
@@ -38,7 +38,11 @@ impl Claims {
             let attempt = match &claim {
                 _ if self.0.iter().any(|(started, _)| *started == claim) => continue,
                 Claim::Drain => {
-                    let drained = drain::wait(participant.family.clone(), max_known_count);
+                    let family = participant.family.clone();
+                    let drained = async move {
+                        forms::wait_for_service(&family.elector, &family.name).await;
+                        drain::wait(&family.elector, &family.name, max_known_count).await;
+                    };
                     Attempt::Drain(JoinSet::from_iter([drained]))
                 }
                 Claim::Count(value) => campaign(participant.count_election()?, value.as_str())?,

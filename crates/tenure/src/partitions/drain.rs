@@ -10,27 +10,29 @@ use tenure_core::{
     partitions::{MAX_PARTITIONS, partition_name},
 };
 
-use super::Family;
-use crate::Error;
+use crate::{Elector, Error};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Waits until every partition has been vacant, including those beyond the family's own count. On
 /// a store that does not list its elections, checks the first `max_known_count`.
-pub(super) async fn wait(family: Family, max_known_count: u32) {
+pub(super) async fn wait(elector: &Elector, family: &str, max_known_count: u32) {
     let mut has_warned = false;
-    while let Err(error) = try_wait(&family, max_known_count).await {
+    while let Err(error) = try_wait(elector, family, max_known_count).await {
+        if matches!(error, Error::Closed) {
+            return;
+        }
         if !core::mem::replace(&mut has_warned, true) {
-            tracing::warn!(family = family.name, %error, "cannot read the partitions; retrying");
+            tracing::warn!(family, %error, "cannot read the partitions; retrying");
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-async fn try_wait(family: &Family, max_known_count: u32) -> Result<(), Error> {
+async fn try_wait(elector: &Elector, family: &str, max_known_count: u32) -> Result<(), Error> {
     let mut observers = Vec::new();
-    for election in possibly_led(family, max_known_count).await? {
-        observers.push((family.elector.observe(election.as_str()).await?, election));
+    for election in possibly_led(elector, family, max_known_count).await? {
+        observers.push((elector.observe(election.as_str()).await?, election));
     }
     for (mut observer, election) in observers {
         loop {
@@ -47,9 +49,13 @@ async fn try_wait(family: &Family, max_known_count: u32) -> Result<(), Error> {
     Ok(())
 }
 
-async fn possibly_led(family: &Family, max_known_count: u32) -> Result<Vec<ElectionName>, Error> {
-    let names = |count| (0..count).filter_map(|number| partition_name(&family.name, number).ok());
-    match family.elector.elections(&format!("{}/", family.name)).await {
+async fn possibly_led(
+    elector: &Elector,
+    family: &str,
+    max_known_count: u32,
+) -> Result<Vec<ElectionName>, Error> {
+    let names = |count| (0..count).filter_map(|number| partition_name(family, number).ok());
+    match elector.elections(&format!("{family}/")).await {
         Ok(listed) => {
             let listed =
                 listed.into_iter().filter(|(_, observation)| observation.view != View::Vacant);

@@ -6,6 +6,7 @@
 mod checks;
 mod claim;
 mod drain;
+pub(crate) mod forms;
 mod run;
 mod shares;
 

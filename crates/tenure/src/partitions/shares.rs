@@ -14,7 +14,7 @@ use tokio::{
     task::JoinSet,
 };
 
-use super::{Participant, checks::CheckRunner, claim::Claims};
+use super::{Family, Participant, checks::CheckRunner, claim::Claims, forms};
 use crate::{
     Elector, Error,
     internal::{ElectorExt, SharesExt},
@@ -74,11 +74,10 @@ impl Shares {
             watch_tasks.spawn(follow(elector.clone(), election, updates_tx.clone(), to_update));
         }
         if let Ok(election) = participant.count_election() {
-            watch_tasks.spawn(follow(
-                elector.clone(),
+            watch_tasks.spawn(follow_count(
+                participant.family.clone(),
                 election,
                 updates_tx.clone(),
-                FamilyUpdate::Count,
             ));
         }
         let (vacant, vacant_rx) = watch::channel(Vec::new());
@@ -303,6 +302,32 @@ async fn follow(
             Err(_) => tokio::time::sleep(OBSERVE_RETRY_DELAY).await,
         }
     }
+}
+
+/// Like [`follow`], but reports a published count only once the service does not run without partitions.
+async fn follow_count(
+    family: Family,
+    election: ElectionName,
+    updates_tx: mpsc::UnboundedSender<FamilyUpdate>,
+) {
+    let (observations_tx, mut observations) = mpsc::unbounded_channel();
+    let forward = async {
+        while let Some(update) = observations.recv().await {
+            let has_leader =
+                matches!(&update, FamilyUpdate::Count(it) if it.view.leader().is_some());
+            if has_leader {
+                forms::wait_for_service(&family.elector, &family.name).await;
+            }
+            // The count may have changed meanwhile, and a new one needs a read of its own.
+            if !has_leader || observations.is_empty() {
+                _ = updates_tx.send(update);
+            }
+        }
+    };
+    tokio::join!(
+        follow(family.elector.clone(), election, observations_tx, FamilyUpdate::Count),
+        forward
+    );
 }
 
 /// Reports whether the vacant partitions are paused. Sends no request while all have a leader.

@@ -8,25 +8,25 @@ const OTHER_ENTRY: &str = "# tenure: other\n@yearly true\n";
 
 /// Regression: in both cases the failed job became "removed".
 #[test]
-fn job_that_another_file_or_command_ran_last_keeps_its_alarm() {
+fn job_that_another_file_or_command_runs_keeps_its_alarm() {
     let server = Postgres::start(&[]).unwrap();
     let site = Site::new(Some(server.url()), "", "@every 2s false");
     let replica = site.start_with("a", "--name shop");
     site.wait_for_state("job", "failed");
-    stop(replica);
 
     let second = Site::new(Some(server.url()), "", "");
     second.write("crontab", "# tenure: second\n@yearly true\n");
-    wait_for_log(&second.start_with("b", "--name shop"), "keeping job job");
+    wait_for_log(&second.start_with("b", "--name shop"), "waiting to take over");
     site.tenure("check job").run().expect(2);
+    stop(replica);
 
-    site.tenure("cron crontab --run job").run().expect(1);
     site.write("crontab", OTHER_ENTRY);
     let replica = site.start_with("c", "--name shop");
     site.wait_for_state("job", "removed");
     site.tenure("run job --expect-every 1h -- false").run().expect(1);
+    site.write("crontab", "# tenure: third\n@yearly true\n");
     replica.signal(Signal::HUP);
-    wait_for_log(&replica, "keeping job job");
+    site.wait_for_state("other", "removed");
     site.tenure("check job").run().expect(2);
 }
 

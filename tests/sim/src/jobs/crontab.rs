@@ -8,6 +8,7 @@ mod lost_writes;
 pub(super) mod monitoring;
 mod process;
 mod rules;
+pub(super) mod versions;
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ use tenure_world::Rng;
 
 use super::wall_time;
 use crate::{JobMutant, Violation, trace::Trace, world::MS};
-use lost_writes::{Knowledge, Tick};
+use lost_writes::Knowledge;
 use process::Process;
 use rules::Rules;
 
@@ -144,6 +145,7 @@ fn random_job(rng: &mut Rng, index: u32, is_overloaded: bool) -> CronJob {
         max_attempts: rng.pick(&[1, 1, 3]),
         backoff: (Duration::from_secs(1), Duration::from_secs(2)),
         needs_candidate: !is_overloaded && rng.percent(15),
+        is_unnamed: false,
     }
 }
 
@@ -224,10 +226,6 @@ impl Simulation<'_> {
                 None => replica.processes.push(process),
             }
         }
-        // A scheduler remembers only each job's latest tick by its own clock. It forgets any other when
-        // it is polled, even one whose attempt has only just begun.
-        let is_latest = |(name, tick): &Tick| self.jobs[name].schedule.latest(wall) == *tick;
-        replica.knowledge.exhausted.retain(is_latest);
         while let Some(effect) = scheduler.poll(moment, wall) {
             self.trace.line(self.now, || format!("crontab on r{index}: {effect:?}"));
             self.execute(index, replica, &scheduler, effect);

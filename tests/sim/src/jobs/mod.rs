@@ -60,7 +60,8 @@ pub(crate) fn nanos(duration: Duration) -> u64 {
 }
 
 /// Runs one seed of the job series: an even one on the quorum, an odd one on a modelled store.
-/// Each then checks the verdicts on two crontabs, and every ninth one runs a whole scheduler.
+/// Each then checks the verdicts on two crontabs, every third one deploys versions of a crontab, and every
+/// ninth one runs a whole scheduler.
 #[must_use]
 pub fn run_jobs(seed: u64, mutant: Option<JobMutant>, keep_trace: bool) -> RunOutcome {
     let mut simulation = Simulation::new(seed, mutant, keep_trace);
@@ -70,6 +71,11 @@ pub fn run_jobs(seed: u64, mutant: Option<JobMutant>, keep_trace: bool) -> RunOu
         crontab::monitoring::run(seed, mutant, simulation.world.trace())?;
         if mutant.map_or(seed.is_multiple_of(9), |it| it == JobMutant::SchedulerForgetsRuns) {
             crontab::run(seed, mutant, simulation.world.trace())?;
+        }
+        let is_about_versions =
+            |it| [JobMutant::TakeoverRetiresNothing, JobMutant::RemovedEntryRuns].contains(&it);
+        if mutant.map_or(seed.is_multiple_of(3), is_about_versions) {
+            crontab::versions::run(seed, mutant, simulation.world.trace())?;
         }
         Ok(recovery)
     }));

@@ -59,7 +59,7 @@ mutants! {
     AbandonedUnreported = "abandoned-unreported" by "hook_once",
     /// The hook runs after every attempt.
     HookBeforeRetry = "hook-before-retry" by "hook_once",
-    /// Two files with one `--name` count as one crontab, as in 0.1.8.
+    /// Two different crontabs are both in force under one `--name`.
     FilesShareJobs = "files-share-jobs" by "removal_hides_nothing",
     /// A crontab retires a job that a timer has taken over, as in 0.1.8.
     MovedJobRetired = "moved-job-retired" by "removal_hides_nothing",
@@ -73,6 +73,10 @@ mutants! {
     HookBeforeLateResult = "hook-before-late-result" by "hook_once",
     /// A scheduler believes a store that has lost a run, as in 0.1.9.
     SchedulerForgetsRuns = "scheduler-forgets-runs" by "attempts_bounded",
+    /// A new version of a crontab takes over without retiring the jobs of the old one.
+    TakeoverRetiresNothing = "takeover-retires-nothing" by "tick_runs_once",
+    /// A scheduler runs an unnamed entry although it was removed, as in 0.1.11.
+    RemovedEntryRuns = "removed-entry-runs" by "tick_runs_once",
     /// A job has no deadline before its first run.
     NewJobUndeclared = "new-job-undeclared" by "overdue_reported",
 }

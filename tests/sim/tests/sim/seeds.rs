@@ -93,9 +93,10 @@ const STORE_REGRESSION_SEEDS: &[(Store, u64)] = &[
 const JOB_REGRESSION_SEEDS: &[u64] = &[
     // A known limit: a replica whose clock was behind hid a lost tick from another scheduler.
     71_001_036,
-    // A known limit: a scheduler forgets its tick when its clock is set back. The simulator did not allow
-    // for that if the attempt began in the same step.
+    // A scheduler forgot its tick when its clock was set back.
     1_590_005_880,
+    // An extra run moved the schedule's deadline, because its success was recorded late.
+    1_510_000_249,
     // A scheduler gave a tick up on a view from before its deadline, and another replica ran it.
     688_000_437,
     // Simulator bug: it expected a hook for a failed retry of a success whose result was late.

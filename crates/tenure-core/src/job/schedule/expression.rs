@@ -41,6 +41,8 @@ pub(super) struct Expression {
     /// It has seven fields, with a second and a year.
     pub(super) has_seconds: bool,
     has_years: bool,
+    /// See [`is_fixed`].
+    pub(super) is_fixed: bool,
 }
 
 impl Expression {
@@ -68,9 +70,10 @@ impl Expression {
         for (index, field) in range.clone().zip(given) {
             fields[index] = normalize_field(index, field)?;
         }
-        let cron = parse_fields(fields.each_ref().map(String::as_str), has_seconds);
-        let cron = cron.map_err(|error| format!("{error}"))?;
-        Ok((Self { cron, has_seconds, has_years: fields[6] != "*" }, fields[range].join(" ")))
+        let fields = fields.each_ref().map(String::as_str);
+        let cron = parse_fields(fields, has_seconds).map_err(|error| format!("{error}"))?;
+        let (has_years, is_fixed) = (fields[6] != "*", is_fixed(fields));
+        Ok((Self { cron, has_seconds, has_years, is_fixed }, fields[range].join(" ")))
     }
 
     /// Whether the expression has any tick. To find none, the library would search until the year 5000. The
@@ -93,15 +96,18 @@ impl Expression {
     }
 }
 
+/// A time is fixed unless its second, minute or hour begins with `*`. A fixed time runs once when the
+/// clocks change.
+fn is_fixed(fields: [&str; 7]) -> bool {
+    !fields[..3].iter().any(|field| field.starts_with('*'))
+}
+
 fn parse_fields(fields: [&str; 7], has_seconds: bool) -> Result<Cron, CronError> {
     // Normally a day matches if its day of the month or its weekday does. Classic cron requires both if one
     // of these fields begins with `*`. The programs that read seven fields do not.
     let needs_both_days =
         !has_seconds && (fields[3].starts_with('*') || fields[5].starts_with('*'));
-    // A time is fixed unless its second, minute or hour begins with `*`. A fixed time runs once when the
-    // clocks change.
-    let is_fixed = !fields[..3].iter().any(|field| field.starts_with('*'));
-    let rule = if is_fixed { FixedTimeRule::All } else { FixedTimeRule::NoWildcard };
+    let rule = if is_fixed(fields) { FixedTimeRule::All } else { FixedTimeRule::NoWildcard };
     let parser = CronParser::builder().dom_and_dow(needs_both_days).fixed_time_rule(rule);
     parser.build().parse(&fields.join(" "))
 }

@@ -1,7 +1,7 @@
 //! Keeps what monitoring expects of a job in line with its crontab.
 //!
-//! Replicas do not know of each other, and have different files during a deploy. So a replica that
-//! loads a file marks the missing jobs as removed, and a run on any other replica undoes that.
+//! The version of a crontab that is [in force](super::rollout) marks the jobs that it lacks as removed. A later
+//! run undoes that, and so does a version that has the job again.
 //!
 //! **Invariant:** only a living replica removes a job. If all are down, their jobs become overdue.
 
@@ -12,11 +12,9 @@ use super::{CronJob, JobView};
 use crate::{
     ElectionName, WallTime,
     job::Schedule,
-    work::{Deadline, FollowUp, JobUpdate},
+    work::{Deadline, FollowUp, Job, JobUpdate},
 };
 
-/// A replica that still has a job this long after its removal is not being replaced, and restores it.
-pub(super) const MAX_DEPLOY_TIME: Duration = Duration::from_secs(600);
 /// If no replica has started a tick this long after it was due, no replica has the job any more.
 const MAX_START_DELAY: Duration = Duration::from_secs(5);
 /// The same, for a job with a tight deadline.
@@ -51,6 +49,41 @@ impl CronJob {
             follow_up,
         })
     }
+
+    /// The deadline if no run is owed before the next tick.
+    pub(super) fn next_deadline(&self, job: &Job, now: WallTime) -> Option<WallTime> {
+        let next = self.schedule.next(now);
+        let slack = Deadline::slack(next.since(self.schedule.latest(now)), job.usual_duration());
+        (next != Schedule::NEVER).then(|| next.after(slack))
+    }
+}
+
+impl Job {
+    /// Whether the crontab with this `--name` may retire the job: it has scheduled it, and nothing else has
+    /// run it since.
+    #[must_use]
+    pub fn belongs_to(&self, app: &ElectionName) -> bool {
+        let name = self.crontab().map(|id| {
+            id.as_str().strip_prefix(app.as_str()).is_some_and(|path| {
+                path.is_empty()
+                    || path.strip_prefix("/cron-").is_some_and(|hash| !hash.contains('/'))
+            })
+        });
+        name == Some(true) && !self.was_run_elsewhere()
+    }
+
+    /// Whether the version in force of the crontab with this `--name` has the job. A record with a path does not
+    /// show that, because 0.1.11 runs a job in any version.
+    #[must_use]
+    pub fn is_in_force(&self, app: &ElectionName) -> bool {
+        self.crontab() == Some(app) && self.removed_at().is_none()
+    }
+
+    /// The update that marks the job as removed.
+    pub(super) fn removal(&self, now: WallTime) -> JobUpdate {
+        let token = self.last_run().map(|run| run.token).unwrap_or_default();
+        JobUpdate::Remove { token, at: now }
+    }
 }
 
 impl JobView {
@@ -64,12 +97,10 @@ impl JobView {
         now: WallTime,
     ) -> Option<JobUpdate> {
         let job = self.job.as_ref().filter(|_| self.holder.is_none())?;
-        if !is_loading && job.removed_at().is_some_and(|at| now.since(at) < MAX_DEPLOY_TIME) {
+        if !is_loading && job.removed_at().is_some() {
             return None;
         }
-        let (schedule, next) = (entry.schedule.fingerprint, entry.schedule.next(now));
-        let slack = Deadline::slack(next.since(entry.schedule.latest(now)), job.usual_duration());
-        let deadline = (next != Schedule::NEVER).then(|| next.after(slack));
+        let (schedule, deadline) = (entry.schedule.fingerprint, entry.next_deadline(job, now));
         // No run is owed before the next tick if the job comes back after a removal, has a new schedule and
         // is not overdue yet, or is paused. Its deadline is then postponed.
         let is_excused = job.removed_at().is_some()
@@ -87,7 +118,7 @@ impl JobView {
     /// The update for a job that this replica's crontab no longer has, and when to read it again.
     /// `None` if it was forgotten.
     ///
-    /// Loading the file removes the job at once. But an old replica may run it again, which undoes
+    /// A takeover removes the job at once. But a replica of another version may run it again, which undoes
     /// the removal, and then exit, which would leave the job to become overdue. So the caller keeps
     /// checking, and the job is removed again once a tick passes that no replica has started.
     #[must_use]
@@ -112,9 +143,7 @@ impl JobView {
         // The longer ago the removal, the less likely it is that another replica undoes it.
         let backoff = job.removed_at().map(|at| now.since(at) / 4).unwrap_or_default();
         let is_unused = is_loading || (remaining.is_zero() && self.holder.is_none());
-        let token = job.last_run().map(|run| run.token).unwrap_or_default();
-        let update = JobUpdate::Remove { token, at: now };
-        let update = (is_unused && job.removed_at().is_none()).then_some(update);
+        let update = (is_unused && job.removed_at().is_none()).then(|| job.removal(now));
         Some((update, remaining.max(backoff).max(MIN_CHECK_INTERVAL)))
     }
 }

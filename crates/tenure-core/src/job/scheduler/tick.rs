@@ -26,6 +26,9 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration
 const FAILURE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(3600));
 /// How long a tick lets those of more frequent jobs go first, because they expire sooner.
 const MAX_YIELD: Duration = Duration::from_secs(20);
+/// A job's turn ends after this many starts, even if their ticks expired first. One start may have begun too
+/// late. After two, the store is too slow for the job, which must not keep the others waiting.
+const MAX_STARTS_PER_TURN: u8 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
@@ -55,6 +58,8 @@ pub(super) struct TickState {
     /// The time of the job's next tick.
     pub(super) next: WallTime,
     pub(super) is_catch_up: bool,
+    /// Another version of the crontab has run it.
+    pub(super) is_inherited: bool,
     pub(super) state: State,
     pub(super) cause: Cause,
     /// Some replica is known to have taken the tick's slot.
@@ -65,6 +70,8 @@ pub(super) struct TickState {
     /// The [`Self::target`] of the job's oldest tick that never got its turn. Later ticks inherit it as
     /// their rank, so that no job starves under overload.
     owed_since: Option<WallTime>,
+    /// The starts that have begun in this turn.
+    starts: u8,
     shuffle_key: u64,
     /// The failed attempt whose backoff this replica has waited out. It waits only once, because the
     /// backoff's end was set by another host, whose clock may be ahead.
@@ -81,12 +88,14 @@ impl TickState {
             at,
             next: job.schedule.next(wall),
             is_catch_up,
+            is_inherited: false,
             state: State::Waiting(Moment::default()),
             cause: Cause::Late,
             is_taken: false,
             seen: Seen::default(),
             read_at: at,
             owed_since: None,
+            starts: 0,
             shuffle_key: shuffle_key(seed, &job.name, at),
             backed_off_from: None,
             retry_backoff: RETRY_BACKOFF,
@@ -97,7 +106,7 @@ impl TickState {
 
     pub(super) fn successor(&self, wall: WallTime, seed: u64) -> Self {
         let tick = Self::new(self.job.clone(), wall, false, seed);
-        Self { owed_since: self.owed_since.or(Some(tick.target())), ..tick }
+        Self { owed_since: self.owed_since.or(Some(tick.target())), starts: self.starts, ..tick }
     }
 
     /// When it is too late for the first attempt.
@@ -118,7 +127,7 @@ impl TickState {
     }
 
     fn end_turn(&mut self) {
-        self.owed_since = None;
+        (self.owed_since, self.starts) = (None, 0);
     }
 
     /// Drops the rank that was inherited from an earlier tick, because that tick has run after all.
@@ -153,6 +162,10 @@ impl TickState {
     /// The tick's turn has come. It begins with a read, unless the job needs a candidate and the start deadline
     /// has not passed.
     pub(super) fn begin(&mut self, id: u64, wall: WallTime) -> Action {
+        self.starts += 1;
+        if self.starts >= MAX_STARTS_PER_TURN {
+            self.end_turn();
+        }
         if self.job.needs_candidate && wall < self.start_deadline() {
             return self.start(id, true);
         }
@@ -222,6 +235,9 @@ impl TickState {
         let is_late = wall >= self.start_deadline();
         self.state = State::Done;
         // The tick stays `Done` unless one of the cases below makes it wait or starts a process.
+        if self.job.is_unnamed && !self.is_taken && job.and_then(Job::removed_at).is_some() {
+            return Some(Action::GiveUp(Cause::OtherVersion));
+        }
         if machine.settled_by_runs(job).is_some() {
             return (!is_late).then_some(Action::GiveUp(Cause::NewSchedule));
         }
@@ -268,14 +284,14 @@ impl TickState {
     /// Why this expired tick has not run. `None` if it was taken, or was already reported.
     pub(super) fn cause_of_miss(
         &self,
-        view: Result<JobView, StoreError>,
+        view: &Result<JobView, StoreError>,
         wall: WallTime,
     ) -> Option<Cause> {
         match view {
             _ if !self.is_unaccounted() => None,
-            Ok(view) => (!self.is_taken_in(&view, wall)).then(|| self.cause.clone()),
+            Ok(view) => (!self.is_taken_in(view, wall)).then(|| self.cause.clone()),
             Err(_) if self.cause == Cause::Stopped => Some(Cause::Stopped),
-            Err(StoreError::Unavailable { why }) => Some(Cause::Unavailable(why)),
+            Err(StoreError::Unavailable { why }) => Some(Cause::Unavailable(why.clone())),
             Err(error) => Some(Cause::Unavailable(error.to_string())),
         }
     }

@@ -20,11 +20,22 @@ pub struct CronJob {
     pub backoff: (Duration, Duration),
     /// Every replica must contend for every tick, for example to compare priorities.
     pub needs_candidate: bool,
+    /// Its name is derived from its text, so an edit makes it another job.
+    pub is_unnamed: bool,
 }
 
 impl CronJob {
     /// The default of [`CronJob::max_delay`].
     pub const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(3600);
+}
+
+/// What a job inherits from the previous version of its crontab.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Past {
+    /// That version has run the ticks up to this time, under another name.
+    pub done_until: WallTime,
+    /// The latest tick is due only if the job's own record says so.
+    pub is_catch_up: bool,
 }
 
 /// A job's state in the store, as read without leading.
@@ -103,6 +114,8 @@ pub enum Cause {
     NotElected,
     /// The tick passed before the job first ran on this schedule.
     NewSchedule,
+    /// The tick belongs to another version of the crontab.
+    OtherVersion,
     /// The replica is shutting down.
     Stopped,
 }
@@ -123,6 +136,9 @@ impl Cause {
         Self::StartFailed => ("start_failed", "the command could not be started".into()),
         Self::NotElected => ("not_elected", "not elected in time".into()),
         Self::NewSchedule => ("new_schedule", "the schedule is new".into()),
+        Self::OtherVersion => {
+            ("other_version", "another version of the crontab was in force at that time".into())
+        }
         Self::Stopped => {
             ("stopped", "shutting down; a pending start or another replica may still run it".into())
         }

@@ -16,6 +16,7 @@ fn entry(expression: &str) -> CronJob {
         max_attempts: 1,
         backoff: (HOUR, HOUR),
         needs_candidate: false,
+        is_unnamed: false,
     }
 }
 
@@ -168,13 +169,13 @@ fn job_is_removed_only_while_no_replica_runs_it() {
 
 #[test]
 fn restored_job_is_due_at_its_next_tick_and_restarts_do_not_postpone_that() {
-    for is_loading in [true, false] {
-        let mut store = Store::after_thursday();
-        store.replica_without_job(true, "17T15:00");
-        store.replica_with_job(WEEKDAYS, is_loading, "22T15:00");
-        store.replica_with_job(WEEKDAYS, true, "23T13:00");
-        assert_eq!(store.job().overdue_at(), Some(time("23T14:00")));
-    }
+    let mut store = Store::after_thursday();
+    store.replica_without_job(true, "17T15:00");
+    store.replica_with_job(WEEKDAYS, false, "22T14:00");
+    assert_eq!(store.state("22T14:00"), JobState::Removed);
+    store.replica_with_job(WEEKDAYS, true, "22T15:00");
+    store.replica_with_job(WEEKDAYS, true, "23T13:00");
+    assert_eq!(store.job().overdue_at(), Some(time("23T14:00")));
 }
 
 #[test]
@@ -233,35 +234,49 @@ fn declared_job_is_due_at_its_first_tick_whatever_happens_before() {
 }
 
 #[test]
-fn crontab_retires_the_jobs_of_its_previous_version() {
-    let job = |id: &str, result| {
+fn job_belongs_to_the_name_that_has_scheduled_it() {
+    for (id, belongs) in [
+        ("shop", true),
+        ("shop/cron-0a1b2c3d", true),
+        ("shopping", false),
+        ("shop/eu", false),
+        ("shop/cron-eu/cron-0a1b2c3d", false),
+        ("", false),
+    ] {
         let request = tick(17).slot.unwrap().with_crontab(id.parse().ok());
         let mut store = Store::default();
-        store.run(&spec(request), &day(17), result).unwrap();
-        store.job().clone()
-    };
-    let may_retire = |missing: &Job, present: &[&Job], loaded_at| {
-        let (app, id) = ("shop".parse().unwrap(), "shop/cron-new".parse().unwrap());
-        let jobs = present.iter().map(|job| (*job, true));
-        scheduler::Ownership::new(app, id, jobs, time(loaded_at))
-            .may_retire(missing, time("17T13:00"))
-    };
-    let (old, own) = (job("shop/cron-old", OK), job("shop/cron-new", FAILED));
-    let (failed, pathless) = (job("shop/cron-old", FAILED), job("shop", OK));
-    for (situation, missing, present, is_retired) in [
-        ("the same path", &own, &[][..], true),
-        ("a new path", &old, &[&old], true),
-        ("a corrected line at a new path", &failed, &[&old], true),
-        ("0.1.8 ran it", &pathless, &[], true),
-        ("it failed under 0.1.8", &job("shop", FAILED), &[&pathless], false),
-        ("the files have nothing in common", &old, &[], false),
-        ("the other file has failed", &failed, &[], false),
-        ("only an entry has moved", &failed, &[&old, &own], false),
-        ("another --name", &job("mail/cron-old", FAILED), &[&job("mail/cron-old", OK)], false),
-    ] {
-        assert_eq!(may_retire(missing, present, "17T13:00"), is_retired, "{situation}");
+        store.run(&spec(request), &day(17), FAILED).unwrap();
+        assert_eq!(store.job().belongs_to(&"shop".parse().unwrap()), belongs, "{id}");
     }
-    assert!(!may_retire(&old, &[&old], "17T11:00"), "the other file is still in use");
+}
+
+#[test]
+fn unnamed_entry_takes_no_tick_while_it_is_removed() {
+    let unnamed = |date| spec(tick(date).slot.unwrap().unless_removed(true));
+    let mut store = Store::after_thursday();
+    store.replica_without_job(true, "17T15:00");
+    assert_eq!(store.run(&unnamed(18), &day(18), OK), Err(SkipReason::Superseded));
+    store.replica_with_job(WEEKDAYS, true, "18T12:00");
+    assert!(store.run(&unnamed(18), &day(18), OK).is_ok());
+}
+
+#[test]
+fn declared_job_catches_up_on_its_first_tick_but_on_none_before() {
+    let catch_up = |date| spec(tick(date).slot.unwrap().with_max_delay(HOUR, true));
+    let mut store = Store::default();
+    store.update(entry(WEEKDAYS).declaration(None, Deadline::Unchanged, time("17T12:10")));
+    assert_eq!(store.run(&catch_up(17), "2026-12-17T12:20:00Z", OK), Err(SkipReason::Done));
+    assert!(store.run(&catch_up(18), "2026-12-18T12:20:00Z", OK).is_ok());
+}
+
+/// Regression: the interval counted again from the first of the two runs.
+#[test]
+fn late_success_of_an_extra_run_leaves_the_deadline_at_the_next_tick() {
+    let mut store = Store::after_thursday();
+    let (mut first, _) = store.begin(&JobSpec::default(), "2026-12-18T10:00:00Z");
+    store.begin(&JobSpec::default(), "2026-12-18T10:01:00Z");
+    store.finish(&mut first, OK);
+    assert_eq!(store.job().overdue_at(), Some(time("18T14:00")));
 }
 
 #[test]

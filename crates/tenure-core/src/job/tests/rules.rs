@@ -298,3 +298,25 @@ fn slot_is_not_settled_while_its_last_attempt_runs() {
     store.finish(&mut last, FAILED);
     assert!(waiter.settled(&slot, Some(store.job()), store.wall()).is_some());
 }
+
+#[test]
+fn constant_name_is_refused_unless_the_job_has_run_under_it() {
+    let constant = |name| spec(SlotRequest::named(name).unwrap().only_if_known(true));
+    let refusal = |name: &str| Decision::Failed(StartError::ConstantName(name.into()));
+    let mut store = Store::default();
+    assert_eq!(store.begin(&constant("init"), NOON).1, refusal("init"));
+    store.run_named("init").unwrap();
+    assert_eq!(store.run(&constant("init"), NOON, OK), Err(SkipReason::Done));
+    assert_eq!(store.begin(&constant("morning"), NOON).1, refusal("morning"));
+}
+
+/// Regression: the next start counted as done, and so exited with 0.
+#[test]
+fn min_interval_after_a_failure_is_unfinished() {
+    let line = spec(SlotRequest::min_interval(HOUR, at(NOON)));
+    for (result, reason) in [(OK, SkipReason::Done), (FAILED, SkipReason::Unfinished)] {
+        let mut store = Store::default();
+        store.run(&line, NOON, result).unwrap();
+        assert_eq!(store.run(&line, NOON, OK), Err(reason));
+    }
+}

@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn names_are_constant_unless_they_have_a_number_that_can_increase() {
-        let constant = ["init", "latest", "fortnightly", "Mon..Fri", "Mon 03:00", "first run"];
+        let constant =
+            ["init", "latest", "fortnightly", "Mon..Fri", "Mon 03:00", "first run", "täglich"];
         let increasing = ["nightly 2026-12-17", "week 52", "1.0~rc1+b2", "2026/12/17", "größe-2"];
         for name in constant.into_iter().chain(increasing) {
             assert!(matches!(once_per(name), Ok(OncePer::Name(_))), "{name}: {:?}", once_per(name));

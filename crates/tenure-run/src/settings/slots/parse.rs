@@ -7,7 +7,8 @@
 //! | schedule | `CRON[@ZONE]` | `0 3 * * *`, `@monthly@UTC` |
 //!
 //! A name runs once and never again, so a mistyped period must not become one. Most of this file
-//! therefore recognises text such as `60`, `03:00` or `täglich`, only to refuse it.
+//! therefore recognises text such as `60`, `03:00` or `monday`, only to refuse it. Any other word
+//! without a number is refused at the job's first start, because only the store knows whether it has run.
 //!
 //! Names are older than schedules, and keep their meaning. So a cron expression that has letters but
 //! no `*`, such as `5 3 1 jan mon`, is a name.
@@ -19,14 +20,6 @@ use tenure_core::{Value, job::Schedule};
 
 use super::{Zone, name};
 
-/// "Hourly", "daily", "weekly" and "monthly" in widely used languages, which are not valid as names.
-const TRANSLATED_PERIODS: &str = "stündlich täglich taeglich wöchentlich monatlich \
-    horaire quotidien quotidienne quotidiennement journalier hebdomadaire mensuel \
-    diario diaria diário diária diariamente semanal mensual mensal \
-    giornaliero quotidiano settimanale mensile dagelijks wekelijks maandelijks \
-    dagligen daglig päivittäin codziennie denně günlük harian \
-    ежечасно ежедневно ежедневный еженедельно ежемесячно щодня щоденно \
-    毎時 毎日 日次 毎週 毎月 每小时 每天 每日 每周 每月 매일 매주 매월";
 /// Words for a recurring or relative time, which are not valid as names.
 const RECURRING_WORDS: &str = "month monthly quarterly year yearly annually reboot now today tonight \
     weekdays monday tuesday wednesday thursday friday saturday sunday";
@@ -133,7 +126,6 @@ fn is_schedule(text: &str) -> bool {
         || is_cron
         // `*` appears in crontabs and systemd calendars, never in names.
         || text.contains('*')
-        || TRANSLATED_PERIODS.split(' ').any(|word| word == lower)
 }
 
 /// As in `03:00`, which would otherwise parse as three hours.
@@ -232,9 +224,6 @@ mod tests {
             "Tue",
             "sunday",
             "today",
-            "Täglich",
-            "ежедневно",
-            "毎日",
         ] {
             assert!(once_per(invalid).is_err(), "{invalid}: {:?}", once_per(invalid));
         }

@@ -27,7 +27,10 @@ pub(crate) fn job_spec(options: &Options, started_at: WallTime) -> CliResult<Job
         )
     };
     let mut slot = match (&candidate.once_per, candidate.at_most_every) {
-        (Some(OncePer::Name(name)), _) => Some(SlotRequest::named(name.as_str()).map_err(invalid)?),
+        (Some(OncePer::Name(name)), _) => {
+            let request = SlotRequest::named(name.as_str()).map_err(invalid)?;
+            Some(request.only_if_known(name::is_constant(name.as_str())))
+        }
         (Some(OncePer::Period(length, zone)), _) => {
             let max_wait =
                 if timing.no_wait { Duration::ZERO } else { timing.wait.unwrap_or(Duration::MAX) };

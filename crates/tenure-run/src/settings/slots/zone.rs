@@ -6,14 +6,14 @@ use tenure_core::job::Calendar;
 /// A time zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Zone {
-    tz: TimeZone,
+    calendar: Calendar,
     /// The value of `TZ`, if that zone is unknown on this host.
     unknown_name: Option<String>,
 }
 
 impl From<TimeZone> for Zone {
     fn from(tz: TimeZone) -> Self {
-        Self { tz, unknown_name: None }
+        Self { calendar: tz.into(), unknown_name: None }
     }
 }
 
@@ -34,10 +34,10 @@ impl Zone {
     /// The zone from `TZ`, or else the system's. An unknown zone means UTC, as in other programs.
     pub(crate) fn system() -> Self {
         match TimeZone::try_system() {
-            Ok(tz) => tz.into(),
+            Ok(tz) => Self { calendar: Calendar::of_machine(tz), unknown_name: None },
             Err(_) => {
                 let unknown_name = std::env::var("TZ").ok().filter(|name| !is_utc(name));
-                Self { tz: TimeZone::UTC, unknown_name }
+                Self { calendar: Calendar::of_machine(TimeZone::UTC), unknown_name }
             }
         }
     }
@@ -56,7 +56,7 @@ impl Zone {
     }
 
     pub(crate) fn calendar(&self) -> Calendar {
-        self.tz.clone().into()
+        self.calendar.clone()
     }
 }
 

@@ -61,7 +61,11 @@ pub(super) fn check(
 ) -> Result<Value, Problem> {
     port_id::ensure_addressed_here(target)?;
     let (key, has_crashed) = (CandidateKey::parse(election, id)?, target.flag("crashed")?);
-    Ok(state.candidates.registry.find(&key)?.check(access.credential(), has_crashed, state.store.drift))
+    Ok(state.candidates.registry.find(&key)?.check(
+        access.credential(),
+        has_crashed,
+        state.store.drift,
+    ))
 }
 
 /// `DELETE`: the client reports that its work has stopped. Without a ticket, that only wakes the

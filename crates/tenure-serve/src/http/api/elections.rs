@@ -55,9 +55,10 @@ pub(super) async fn get(
 ) -> Result<Value, Problem> {
     let election = parse("election", name)?;
     target.allow_only(&["confirm", "from"])?;
+    let (needs_confirmation, needs_leader) = (target.flag("confirm")?, reads_from_leader(target)?);
     let last_leaders = &state.events.last_leaders;
     let client = match state.store.reader.client()? {
-        StoreClient::Quorum(client) if reads_from_leader(target)? => {
+        StoreClient::Quorum(client) if needs_leader => {
             state.store.quorum_leader.connect(client).await?
         }
         StoreClient::Quorum(client) => client.clone(),
@@ -69,8 +70,7 @@ pub(super) async fn get(
         }
     };
     // A node reads its own ledger, which may lag. With `confirm`, it first catches up with the quorum.
-    // This parameter counts by its presence, whatever its value.
-    if target.text("confirm").is_some() {
+    if needs_confirmation {
         match client.ask(ClientRequest::Confirm).await? {
             Reply::Confirmed => {}
             other => return Err(Problem::unexpected(&other)),
@@ -119,7 +119,7 @@ pub(super) fn events(
     let filter = EventFilter {
         election: name.map(|name| parse("election", name)).transpose()?,
         last_event_id: last_event_id.map(str::to_owned),
-        replay: target.text("past").is_some(),
+        replay: target.flag("past")?,
     };
     // Once the stream has started, it could no longer report that the store is not connected.
     state.store.reader.client()?;

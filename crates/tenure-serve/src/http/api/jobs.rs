@@ -26,7 +26,7 @@ pub(super) async fn list(reader: &StoreReader, target: &RequestTarget) -> Result
         after: target.non_empty_value("after")?,
         limit: target.non_empty_value("limit")?,
         now: clock::wall_time(),
-        with_runs: target.non_empty_value("runs")?.unwrap_or(false),
+        with_runs: target.flag("runs")?,
     };
     // Unlike the metrics, a client gets no more than its limit, even if more jobs have problems.
     let max_pages = 1;

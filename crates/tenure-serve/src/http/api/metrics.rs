@@ -50,9 +50,11 @@ pub(super) async fn handle(
     target: &RequestTarget,
     headers: &HeaderMap,
 ) -> Result<Response<Body>, Problem> {
-    target.allow_only(&["election"])?;
+    target.allow_lists(&["election"])?;
     let requested = target.all_values("election").map(|name| parse("election", name));
-    let requested: Vec<_> = requested.take(MAX_LABELED_ELECTIONS).collect::<Result<_, _>>()?;
+    let mut requested: Vec<_> = requested.collect::<Result<_, _>>()?;
+    let has_too_many = requested.len() > MAX_LABELED_ELECTIONS;
+    requested.truncate(MAX_LABELED_ELECTIONS);
     // The counters of events need the hub, which may not have started yet.
     state.events.start().await;
     let mut snapshot = local_snapshot(state);
@@ -69,6 +71,7 @@ pub(super) async fn handle(
         timeout(SCRAPE_TIMEOUT, can_commit(state, &requested)),
     );
     snapshot.is_store_up = matches!(can_commit, Ok(Ok(true))) && !has_slow_majority(&snapshot);
+    snapshot.omits_elections |= has_too_many;
 
     if !snapshot.is_store_up {
         // An outage has an alert of its own, so the read that it made fail must not raise a second one.
@@ -98,6 +101,7 @@ fn local_snapshot(state: &ServerState) -> ScrapeSnapshot {
         own_candidates: candidates.take(MAX_LABELED_ELECTIONS).collect(),
         held_tenures: state.held_tenures(),
         is_crontab_valid: state.leads.is_crontab_valid(),
+        is_crontab_waiting: state.leads.is_crontab_waiting(),
         delegated: state.leads.delegated(),
         own_failures: state.leads.failures(),
         renewals: state.leads.renewal_latencies(),

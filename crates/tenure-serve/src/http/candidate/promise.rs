@@ -27,12 +27,7 @@ pub(super) struct Promise {
 impl Registration {
     /// Handles a check. A leader that reports with it that it has crashed gets no more time. A standby has no
     /// work that could have failed, so its report counts for nothing.
-    pub(crate) fn check(
-        &self,
-        credential: Credential,
-        has_crashed: bool,
-        drift: Drift,
-    ) -> Value {
+    pub(crate) fn check(&self, credential: Credential, has_crashed: bool, drift: Drift) -> Value {
         self.update(|status| {
             status.last_check_at = clock::moment();
             status.credential = credential;

@@ -38,6 +38,7 @@ struct OwnWork {
     /// The elections that child processes lead for this one.
     delegated: BTreeSet<ElectionName>,
     is_crontab_valid: Option<bool>,
+    is_crontab_waiting: Option<bool>,
 }
 
 impl Leads {
@@ -70,6 +71,15 @@ impl Leads {
 
     pub(crate) fn is_crontab_valid(&self) -> Option<bool> {
         self.work.lock().is_crontab_valid
+    }
+
+    /// Sets whether the crontab has waited too long for its previous version.
+    pub fn set_crontab_waiting(&self, is_waiting: bool) {
+        self.work.lock().is_crontab_waiting = Some(is_waiting);
+    }
+
+    pub(crate) fn is_crontab_waiting(&self) -> Option<bool> {
+        self.work.lock().is_crontab_waiting
     }
 
     pub(crate) fn jobs(&self) -> Option<Vec<ElectionName>> {

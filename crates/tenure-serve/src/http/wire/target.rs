@@ -32,8 +32,22 @@ impl RequestTarget {
         Ok(Self { path, params })
     }
 
-    /// Rejects any parameter that is not listed, so that typos do not go unnoticed.
+    /// Rejects any parameter that is not listed, so that typos do not go unnoticed, and one that has two
+    /// values, of which only one could be obeyed.
     pub(crate) fn allow_only(&self, allowed: &[&str]) -> Result<(), Problem> {
+        self.allow_lists(allowed)?;
+        match self.params.iter().find(|(name, value)| self.text(name) != Some(value)) {
+            None => Ok(()),
+            Some((name, _)) => Err(Problem::bad_request(
+                format!("the parameter {name:?} has two values"),
+                "it takes one on this path",
+                "send one request for each value",
+            )),
+        }
+    }
+
+    /// Like [`Self::allow_only`], for parameters that may be repeated.
+    pub(crate) fn allow_lists(&self, allowed: &[&str]) -> Result<(), Problem> {
         match self.params.iter().find(|(name, _)| !allowed.contains(&name.as_str())) {
             None => Ok(()),
             Some((name, _)) => Err(Problem::bad_request(
@@ -60,9 +74,14 @@ impl RequestTarget {
         self.text(name).map(|text| parse(name, text)).transpose()
     }
 
-    /// A boolean parameter, which is false if it is absent.
+    /// A boolean parameter, which is false if it is absent, and true if it has no value.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
-        Ok(self.value(name)?.unwrap_or(false))
+        let Some(text) = self.text(name) else { return Ok(false) };
+        match text.to_ascii_lowercase().as_str() {
+            "" | "true" | "1" | "yes" => Ok(true),
+            "false" | "0" | "no" => Ok(false),
+            _ => parse(name, text),
+        }
     }
 
     /// Like [`Self::value`], but treats an empty value as absent, so that a script can request the
@@ -90,6 +109,27 @@ pub(crate) fn parse<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn target(query: &str) -> RequestTarget {
+        RequestTarget::from_uri(&format!("/?{query}").parse().unwrap()).unwrap()
+    }
+
+    /// Regression: `past=false` counted as true, and a second value was ignored.
+    #[test]
+    fn each_value_is_obeyed_or_refused() {
+        for (queries, expected) in [
+            (&["past", "past=1", "past=true", "past=True"][..], Some(true)),
+            (&["", "past=0", "past=false", "past=no"], Some(false)),
+            (&["past=never"], None),
+        ] {
+            for query in queries {
+                assert_eq!(target(query).flag("past").ok(), expected, "{query}");
+            }
+        }
+        assert!(target("id=a&id=a").allow_only(&["id"]).is_ok());
+        assert!(target("id=a&id=b").allow_only(&["id"]).is_err());
+        assert!(target("id=a&id=b").allow_lists(&["id"]).is_ok());
+    }
 
     #[test]
     fn path_and_query_are_percent_decoded() {

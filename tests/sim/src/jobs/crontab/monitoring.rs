@@ -1,7 +1,7 @@
 //! Compares the verdict on each job with the truth, while entries are removed and restored, timers
 //! take jobs over, people acknowledge failures, and hosts are killed or cut off.
 //!
-//! Two files share one `--name`. Each step is a minute, in which every job has one tick.
+//! There are two files, whose names begin alike. Each step is a minute, in which every job has one tick.
 
 use core::time::Duration;
 
@@ -9,7 +9,7 @@ use tenure_core::{
     ElectionName, Moment, Token, WallTime,
     job::{
         Decision, JobMachine, JobSpec, LostRun, Now, RunOptions, SlotRequest,
-        scheduler::{CronJob, JobView, Ownership},
+        scheduler::{CronJob, JobView},
     },
     work::{Deadline, JobState, JobUpdate, RunResult, Work, WorkReport},
 };
@@ -58,8 +58,7 @@ struct Entry {
 
 struct File {
     id: ElectionName,
-    /// `None` while its scheduler is down.
-    ownership: Option<Ownership>,
+    has_scheduler: bool,
 }
 
 struct Simulation<'a> {
@@ -77,10 +76,9 @@ pub(in crate::jobs) fn run(
     trace: &mut Trace,
 ) -> Result<(), Violation> {
     let mut world = Simulation { rng: Rng::new(seed), trace, mutant, step: 0, last_token: 0 };
-    let mut files = [0, u8::from(mutant != Some(JobMutant::FilesShareJobs))].map(|path| File {
-        id: format!("shop/cron-{path}").parse().expect("a name"),
-        ownership: None,
-    });
+    let other = if mutant == Some(JobMutant::FilesShareJobs) { "shop" } else { "shop/mail" };
+    let mut files =
+        ["shop", other].map(|id| File { id: id.parse().expect("a name"), has_scheduler: false });
     let mut entries = [0, 1, 2].map(|index| Entry {
         job: CronJob { schedule: every(60), ..random_job(&mut world.rng, index, false) },
         file: usize::from(index == 0),
@@ -151,13 +149,11 @@ impl Simulation<'_> {
                     format!("{} is in its file: {}", entry.job.name, entry.truth.is_in_file)
                 });
             }
-            let jobs = entries.iter().filter_map(|it| {
-                Some((it.view.job.as_ref()?, it.file == index && it.truth.is_in_file))
-            });
-            file.ownership =
-                Some(Ownership::new("shop".parse().expect("a name"), file.id.clone(), jobs, now));
+            file.has_scheduler = true;
         }
-        let Some(ownership) = &file.ownership else { return };
+        if !file.has_scheduler {
+            return;
+        }
         for entry in entries {
             let is_present = entry.file == index && entry.truth.is_in_file;
             let update = match &entry.view.job {
@@ -169,9 +165,7 @@ impl Simulation<'_> {
                 Some(job) => {
                     let may_retire = match self.mutant {
                         Some(JobMutant::MovedJobRetired) => job.crontab() == Some(&file.id),
-                        _ => {
-                            ownership.is_of_app(job) == Some(true) && ownership.may_retire(job, now)
-                        }
+                        _ => job.belongs_to(&file.id),
                     };
                     entry
                         .view
@@ -184,12 +178,12 @@ impl Simulation<'_> {
         }
         if self.rng.percent(15) {
             self.log(|| format!("{} stops", file.id));
-            file.ownership = None;
+            file.has_scheduler = false;
         }
     }
 
     fn use_job(&mut self, entry: &mut Entry, file: &File) -> Result<(), Violation> {
-        let is_scheduled = entry.truth.is_in_file && file.ownership.is_some();
+        let is_scheduled = entry.truth.is_in_file && file.has_scheduler;
         if self.rng.percent(8) {
             self.run_job(entry, file, Starter::SlotTimer)?;
         } else if is_scheduled {
@@ -325,11 +319,7 @@ impl Simulation<'_> {
         let is_retired = !truth.is_in_file && !truth.was_run_elsewhere;
         match state {
             Some(JobState::Removed) => self.require(is_retired, "removal_hides_nothing", entry),
-            _ if is_retired
-                && !truth.is_in_doubt
-                && file.ownership.is_some()
-                && state.is_some() =>
-            {
+            _ if is_retired && !truth.is_in_doubt && file.has_scheduler && state.is_some() => {
                 self.require(false, "no_false_alarm", entry)
             }
             Some(JobState::Failed) => self.require(truth.has_failed, "no_false_alarm", entry),

@@ -17,6 +17,9 @@ use crate::{
 /// Under overload, each job gets a turn this often. A round of all jobs takes about ten seconds.
 const MAX_TURN_INTERVAL: Duration = Duration::from_secs(50);
 
+/// Under overload, the last reads of expired ticks wait for each other.
+const MAX_REPORT_DELAY: u64 = 10 * SECOND;
+
 /// The writes that keep a tick from running again.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Writes {
@@ -103,7 +106,8 @@ impl Simulation<'_> {
     fn check_job(&self, job: &CronJob) -> Result<(), Violation> {
         let ticks = iter::successors(Some(wall_time(0)), |at| Some(job.schedule.next(*at)));
         let mut last_run = wall_time(CALM_FROM);
-        for at in ticks.take_while(|at| job.schedule.next(*at) < wall_time(END - SECOND)) {
+        for at in ticks.take_while(|at| job.schedule.next(*at) < wall_time(END - MAX_REPORT_DELAY))
+        {
             let history =
                 self.rules.ticks.get(&(job.name.clone(), at)).cloned().unwrap_or_default();
             let has_run = history.attempts > 0;

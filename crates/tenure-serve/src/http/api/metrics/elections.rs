@@ -91,7 +91,8 @@ fn may_be_service(entry: &Assessment) -> bool {
         Kind::Election => {
             entry.summary.work.is_some() || (entry.service.is_some() && entry.is_problem())
         }
-        Kind::Job | Kind::Lock | Kind::Internal => false,
+        Kind::Lock => entry.condition == Condition::CrontabWaiting,
+        Kind::Job | Kind::Internal => false,
     }
 }
 
