@@ -128,7 +128,7 @@ async fn open(connect: &Connect, mode: ConnectMode) -> Result<Arc<StoreState>, C
     clock_jumps.observe(tables.server_micros, sent_at, tenure_clock::now(), Duration::ZERO);
     let has_tables =
         if connect.only_looks { tables.check().await? } else { tables.prepare(None).await? };
-    let (setup_warnings, predates_slots) = (tables.warn().await?, tables.predate_slots());
+    let (setup_warnings, predates_slots) = (tables.warn(has_tables).await?, tables.predate_slots());
     let notify_support = dialer.notify_support.lock().unwrap_or(NotifySupport::Unknown);
     let mut spare_client = Arc::new(ReconnectingClient::new(&dialer, false));
     if dialer.is_shared {

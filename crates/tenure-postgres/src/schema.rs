@@ -141,19 +141,23 @@ impl<'a> Tables<'a> {
         // Any sign of earlier use means that the tables were dropped, so leases may have been lost.
         let is_reset =
             has_candidates || former_ttl.is_some() || self.has_leases || self.has_lineage;
-        if is_reset && !self.has_leases {
+        let first_step = if is_reset && !self.has_leases {
             self.check_not_moved()?;
+            ""
         } else {
             self.check_only_place()?;
-        }
+            &dialer.sql.only_place
+        };
         let last_step =
             if is_reset { &self.reset_script(former_ttl) } else { &dialer.sql.first_use };
-        self.migrate(&self.create_script(last_step)).await.map_err(|error| match error {
-            ConnectError::Unusable { why, .. } => {
-                self.setup_error(&format!("the tables cannot be created: {why}"))
+        match self.migrate(&format!("{first_step}{}", self.create_script(last_step))).await {
+            Err(ConnectError::Unusable { why, .. }) => {
+                // Another process may just have created its tables in the other schema.
+                Self::find(dialer, connection, self.mode).await?.check_only_place()?;
+                return Err(self.setup_error(&format!("the tables cannot be created: {why}")));
             }
-            error => error,
-        })?;
+            result => result?,
+        }
         if dialer.settings.schema == "public" && self.mode != ConnectMode::DryRun && !is_reset {
             tracing::info!(
                 target: "tenure::notice",

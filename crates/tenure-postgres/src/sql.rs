@@ -125,6 +125,7 @@ pub(crate) const GENERIC_PLAN: &str =
 pub(crate) struct Statements {
     pub(crate) create_tables: String,
     pub(crate) first_use: String,
+    pub(crate) only_place: String,
     pub(crate) catalog: String,
     pub(crate) activity: String,
     pub(crate) open_tables: String,
@@ -238,6 +239,7 @@ impl Statements {
         Self {
             create_tables: substitute(include_str!("../sql/schema.sql")),
             first_use: substitute(include_str!("../sql/first_use.sql")),
+            only_place: substitute(include_str!("../sql/only_place.sql")),
             catalog: substitute(include_str!("../sql/catalog.sql")),
             activity: substitute(include_str!("../sql/activity.sql")),
             open_tables: substitute(include_str!("../sql/open_tables.sql")),

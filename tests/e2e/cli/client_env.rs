@@ -135,7 +135,7 @@ fn running_instance_keeps_its_default_directory_when_the_home_changes() {
     let mut command = program_at(Path::new("unshare"));
     command.args(["-Urm", "sh", "-c", "mount --bind passwd /etc/passwd && exec \"$0\" \"$@\""]);
     command.arg(env!("CARGO_BIN_EXE_tenure")).args(["run", "job", "--partitions=1", "-c", script]);
-    command.current_dir(dir.path()).env("XDG_STATE_HOME", dir.path());
+    command.current_dir(dir.path()).env("XDG_STATE_HOME", dir.path()).env("TENURE_URL", "file://");
     let journal = Arc::<Journal>::default();
     let _instance = Process::start("instance", command, &dir.path().join("log"), &journal);
     let second_url = journal.wait_until("two runs", |lines| {

@@ -190,7 +190,7 @@ fn node_warns_that_it_ignores_a_store() {
         let args = format!("node --id a --data-dir a --listen {}{flag}", free_address());
         let node = Logger::start(dir.path(), &args);
         node.expect("quorum established", &json!({}));
-        let records = node.find("run tenure agent", &json!({ "level": "WARN" }));
+        let records = node.find("ignoring --url or TENURE_URL", &json!({ "level": "WARN" }));
         assert_eq!(records.len(), warnings, "{flag}");
         assert!(!fs::read_to_string(&node.path).unwrap().contains("SECRET"));
     }

@@ -376,13 +376,13 @@ fn nobody_is_elected_with_a_removed_token() {
     let _leader = contend(("held", "leader"), KEPT_TOKEN);
     let mut never_elected = contend(("held", "standby"), REMOVED_TOKEN);
 
-    fs::write(&tokens, KEPT_TOKEN).unwrap();
-    assert!(poll(|| (check(("e", "none"), REMOVED_TOKEN).status == 401).then_some(())).is_some());
     check(("e", "rotated"), KEPT_TOKEN).ok();
+    fs::write(&tokens, KEPT_TOKEN).unwrap();
     cluster.tenure("evict e --yes").ok();
+    // Any request would make the node read the file.
+    assert!(poll(|| is_closed(&mut outdated).then_some(())).is_some());
     let leads = || check(("e", "rotated"), KEPT_TOKEN).ok()["leads"] == true;
     assert!(poll(|| leads().then_some(())).is_some());
-    assert!(poll(|| is_closed(&mut outdated).then_some(())).is_some());
     assert!(!is_closed(&mut rotated));
 
     let have_left =

@@ -89,6 +89,19 @@ fn ctrl_c_stops_a_service_instead_of_restarting_it() {
     assert_eq!(code, Some(137), "{transcript}");
 }
 
+/// Regression: the lock waited after Ctrl-C, or exited with 0 although its background work was killed.
+#[test]
+fn ctrl_c_ends_the_background_work_of_a_lock() {
+    for (script, prompt) in [
+        ("sleep 1000 &", "waiting for its background processes"),
+        (r#"trap "exit 130" INT; sleep 1000 & echo up; while :; do sleep 0.02; done"#, "up"),
+    ] {
+        let line = format!("lock demo -- sh -c '{script}'");
+        let (code, transcript) = run_on_terminal(&line, &[(prompt, "\u{3}")]);
+        assert_eq!(code, Some(130), "{script}: {transcript}");
+    }
+}
+
 /// Regression: a loop around `tenure lock` went on after Ctrl-C.
 #[test]
 fn ctrl_c_stops_the_calling_script_unless_the_command_handles_it() {

@@ -79,6 +79,9 @@ fn no_tables_are_created_beside_those_of_the_other_schema() {
         lock(first).expect(0);
         lock(second).expect(125).assert_error(&["second leader", &format!("schema={first}")]);
 
+        let reader = tenure("ls").url(&format!("{}&schema={second}", server.url())).ok();
+        assert!(reader.err.contains(&format!("use schema={first}")), "{reader:?}");
+
         // A database that already has both keeps working.
         lock("staging").expect(0);
         let rename =
@@ -88,6 +91,26 @@ fn no_tables_are_created_beside_those_of_the_other_schema() {
             assert!(lock(own).expect(0).err.contains(&format!("{other} has Tenure's tables too")));
         }
     }
+}
+
+/// Regression: each of two first starts found the other's schema empty.
+#[test]
+fn only_one_of_two_first_starts_creates_tables() {
+    let server = Postgres::start(&[]).unwrap();
+    // Keeps each migration open until the other process has read the catalogue.
+    let delay = "CREATE FUNCTION delay() RETURNS event_trigger AS 'BEGIN PERFORM pg_sleep(0.3); END' LANGUAGE plpgsql;
+        CREATE EVENT TRIGGER delay ON ddl_command_end WHEN TAG IN ('CREATE TABLE') EXECUTE FUNCTION delay()";
+    server.sql(delay).unwrap();
+    let url = server.url();
+    let results = std::thread::scope(|scope| {
+        let lock = |schema| tenure("lock web -- true").url(&format!("{url}&schema={schema}")).run();
+        let starts = ["public", "tenure"].map(|schema| scope.spawn(move || lock(schema)));
+        starts.map(|start| start.join().unwrap())
+    });
+    let refused = results.iter().filter(|result| result.err.contains("second leader"));
+    assert_eq!(refused.count(), 1, "{results:?}");
+    let tables = server.sql("SELECT count(*) FROM pg_tables WHERE tablename = 'tenure_leases'");
+    assert_eq!(tables.unwrap(), "1");
 }
 
 #[test]

@@ -222,7 +222,7 @@ pub(crate) fn run(args: NodeArgs, global: &GlobalArgs, output: Output) -> CliRes
     let config = build_config(args, global.certificates())?;
     log::set_context(&[("node", config.config.name.as_str())]);
     if let Some(store) = store {
-        tracing::warn!(%store, "ignoring --url or TENURE_URL: a node holds its own elections");
+        tracing::warn!(%store, "ignoring --url or TENURE_URL: a node holds its own elections; to serve that store, run tenure agent");
     }
     tenure_command::runtime::block_on(serve::run(config, output))
 }

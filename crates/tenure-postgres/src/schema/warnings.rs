@@ -16,15 +16,20 @@ const SCHEMA_ADVICE: &str =
 
 impl Tables<'_> {
     /// Returns each finding with its remedy. A dry run, which reports them itself, checks more.
-    pub(crate) async fn warn(&self) -> Result<Vec<(String, String)>, RowError> {
+    pub(crate) async fn warn(&self, has_tables: bool) -> Result<Vec<(String, String)>, RowError> {
         let Self { dialer, connection, .. } = self;
         let schema = &dialer.settings.schema;
         let mut warnings = Vec::new();
-        if let Some(other) = self.other_schema() {
-            warnings.push((
+        match self.other_schema() {
+            Some(other) if has_tables => warnings.push((
                 format!("this URL elects in the schema {schema}, but {other} has Tenure's tables too, and each elects its own leaders"),
                 "give all processes the same schema=, and drop the unused tables: see docs/stores/postgres.md".into(),
-            ));
+            )),
+            Some(other) => warnings.push((
+                format!("this URL reads the schema {schema}, but Tenure's tables are in {other}"),
+                format!("use schema={other} in the URL"),
+            )),
+            None => {}
         }
         if dialer.settings.ignores_search_path {
             warnings.push((

@@ -78,7 +78,7 @@ pub(crate) struct Options {
     /// Print how much time each step gets, and exit
     #[arg(long, help_heading = "Time")]
     pub(crate) dry_run: bool,
-    /// If no URL and no peers are set, run the command at once, without an election
+    /// If no peers and no URL other than file:// are set, run the command at once, without an election
     #[arg(long, help_heading = "The command")]
     pub(crate) if_configured: bool,
     /// The command and its arguments

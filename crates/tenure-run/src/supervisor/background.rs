@@ -14,7 +14,7 @@ use tenure_quorum::clock;
 use super::Supervisor;
 use crate::{
     children::ChildKind,
-    machine::{End, Phase},
+    machine::{End, Phase, StopCause},
     process::{signals::SIGINT, tree},
     settings::WorkKind,
 };
@@ -40,8 +40,8 @@ impl Supervisor {
         let is_service =
             self.settings.work_kind() == WorkKind::Service && self.tenure.run.is_none();
         // Background processes ignore Ctrl-C, which must end them too.
-        let is_interrupted = matches!(status, End::Signal(signal) if i32::from(signal) == SIGINT)
-            && self.workload.children.has_terminal();
+        let is_interrupted =
+            i32::from(status.code()) == 128 + SIGINT && self.workload.children.has_terminal();
         let waits = (flags.wait_children || !(flags.stop_children || is_service))
             && !is_interrupted
             && self.machine.phase() == Phase::Running;
@@ -86,9 +86,16 @@ impl Supervisor {
 
     pub(super) fn report_deferred_exit(&mut self) {
         let Some(DeferredExit { status, .. }) = self.deferred_exit.take() else { return };
-        // Background processes have no result, but work that a safeguard killed is no success.
-        let status =
-            if self.workload.safeguards.shm.was_killed() { End::Signal(9) } else { status };
+        // Background processes have no result, but work that was stopped is no success. For a job, the
+        // state machine knows that.
+        let is_lock = self.settings.work_kind() == WorkKind::Lock;
+        let status = match self.machine.effective_cause() {
+            _ if self.workload.safeguards.shm.was_killed() => End::Signal(9),
+            Some(StopCause::Signal(signal)) if is_lock && status == End::Code(0) => {
+                u8::try_from(signal).map_or(status, End::Signal)
+            }
+            _ => status,
+        };
         self.on_exit_of(ChildKind::Command, status, String::new());
     }
 }

@@ -41,6 +41,14 @@ pub(crate) enum Credential {
 }
 
 impl Credential {
+    /// Unlike [`Self::has_ended`], this reads the token file again.
+    pub(crate) fn is_valid_now(&self) -> bool {
+        match self {
+            Self::Token(tokens, header) => tokens.current().accepts(header.as_bytes()),
+            _ => !self.has_ended(),
+        }
+    }
+
     pub(crate) fn has_ended(&self) -> bool {
         match self {
             Self::None => false,

@@ -161,7 +161,7 @@ async fn wait_for_election(
                 if let Err(error) = &elected {
                     lines.send(&json!({ "event": "refused", "why": error.to_string() }));
                 }
-                let has_credential = !candidate.registration().status().credential.has_ended();
+                let has_credential = candidate.registration().status().credential.is_valid_now();
                 return elected.ok().filter(|_| has_credential);
             }
             _ = client::wait_for_exit(candidate, lines) => return None,
