@@ -109,7 +109,7 @@ fn only_one_of_two_first_starts_creates_tables() {
     });
     let refused = results.iter().filter(|result| result.err.contains("second leader"));
     assert_eq!(refused.count(), 1, "{results:?}");
-    let tables = server.sql("SELECT count(*) FROM pg_tables WHERE tablename = 'tenure_leases'");
+    let tables = server.sql("SELECT count(*) FROM pg_tables WHERE tablename = 'tenure_lease'");
     assert_eq!(tables.unwrap(), "1");
 }
 

@@ -272,15 +272,18 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Refuses a scheduled start whose machine has another zone than the newest run, and skips a fixed time of
+    /// Refuses a start whose machine has another zone than the newest run, and skips a fixed time of
     /// day that has run under another offset. Retries are left to the hosts with that offset.
     fn plan_across_zones(&self, now: WallTime) -> Option<Plan> {
-        let run = self.attempts().next().filter(|_| self.spec.mode == Mode::Scheduled)?;
+        let mode = self.spec.mode;
+        let run =
+            self.attempts().next().filter(|_| matches!(mode, Mode::Scheduled | Mode::Again))?;
         let (label, (zone_name, _)) = (run.slot.as_str(), split_owner(self.last?.owner));
         if self.request.has_other_zone(label, zone_name) {
             return Some(Plan::Refuse(StartError::OtherZone(label.to_owned())));
         }
         let reason = match self.request.compare_local_time(label)? {
+            _ if mode == Mode::Again => return None,
             _ if self.request.position(self.last, now) != Position::Newer => return None,
             Ordering::Greater => return None,
             Ordering::Equal if self.has_failed() => SkipReason::Unfinished,

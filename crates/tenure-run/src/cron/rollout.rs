@@ -11,7 +11,7 @@ use tenure_command::{
 use tenure_core::{
     CandidateId, ElectionName, Moment, Value, View,
     backend::{StoreError, StoreProfile},
-    job::scheduler::rollout::{Response, Rollout, Step, version_name, waiting_name},
+    job::scheduler::rollout::{Request, Response, Rollout, Step, version_name, waiting_name},
     work::WorkReport,
 };
 use tenure_quorum::clock;
@@ -33,6 +33,7 @@ pub(super) struct RolloutDriver {
     app: ElectionName,
     reader: Reader,
     output: Output,
+    is_file_store: bool,
     views: watch::Receiver<View>,
     version: Claim,
     alarm: Claim,
@@ -62,10 +63,26 @@ impl RolloutDriver {
             tasks.spawn(contend(reader.clone(), election, id.clone(), values, output));
             claim
         });
-        let is_kubernetes = matches!(store, StoreTarget::Url(url, _) if StoreProfile::of(url) == StoreProfile::KUBERNETES);
+        let url = match store {
+            StoreTarget::Url(url, _) | StoreTarget::Files(url) => Some(url),
+            StoreTarget::Local(_) | StoreTarget::Quorum(_) => None,
+        };
+        let is_kubernetes = url.map(StoreProfile::of) == Some(StoreProfile::KUBERNETES);
+        let is_file_store = url.is_some_and(|url| url.scheme() == "file");
         let rollout = Rollout::new(app.clone(), !is_kubernetes);
         let (reader, request) = (reader.clone(), JoinSet::new());
-        Ok(Self { rollout, app, reader, output, views, version, alarm, tasks, request })
+        Ok(Self {
+            rollout,
+            app,
+            reader,
+            output,
+            is_file_store,
+            views,
+            version,
+            alarm,
+            tasks,
+            request,
+        })
     }
 
     /// Returns the next step that concerns the scheduler, and executes the others.
@@ -73,14 +90,11 @@ impl RolloutDriver {
         let now = clock::moment();
         while let Some(step) = self.rollout.poll(now) {
             match step {
-                Step::Send(id, request) => {
-                    let response = self.reader.clone().send(self.app.clone(), request);
-                    self.request = JoinSet::from_iter([async move { (id, response.await) }]);
-                }
+                Step::Send(id, request) => self.send(id, request),
                 Step::Retired(name) => log_removal(&name, self.output),
                 Step::Waiting(count) => {
                     let text = format!(
-                        "waiting to take over from another version of the crontab, with {}; its schedulers must stop, and {}/ must not be paused",
+                        "waiting to take over the crontab, with {}; any schedulers of another version must stop, and {}/ must not be paused",
                         human::count(count, "new job"),
                         self.app
                     );
@@ -91,6 +105,20 @@ impl RolloutDriver {
         }
         self.update_claims(now);
         None
+    }
+
+    /// Files cannot change the record of a job while it runs, which may take hours. That counts as a refusal, so
+    /// the takeover goes on, and the reconciler removes the job after its run.
+    fn send(&mut self, id: u64, request: Request) {
+        let may_be_locked = self.is_file_store && matches!(request, Request::Update(..));
+        let response = self.reader.clone().send(self.app.clone(), request);
+        self.request = JoinSet::from_iter([async move {
+            let response = response.await.map_err(|error| match error {
+                StoreError::Unavailable { why } if may_be_locked => StoreError::Refused { why },
+                error => error,
+            });
+            (id, response)
+        }]);
     }
 
     fn update_claims(&self, now: Moment) {

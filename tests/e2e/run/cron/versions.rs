@@ -87,6 +87,39 @@ fn edited_entry_runs_the_tick_that_the_previous_version_has_left() {
     assert_eq!(site.lines("versions").len(), 1);
 }
 
+/// Regression: the frequent entry's ticks counted as those of the entry that was moved.
+#[test]
+fn rescheduled_entry_inherits_nothing_from_another_edited_entry() {
+    let site = Site::new(None, "", "");
+    let time = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(15);
+    let write = |version, time: jiff::Timestamp| {
+        let daily = time.strftime("%-S %-M %-H * * * * echo >>daily");
+        site.write("crontab", &format!("CRON_TZ=UTC\n{daily}\n@every 2s {LOG_TICK} # {version}\n"));
+    };
+    write("old", time + jiff::SignedDuration::from_hours(1));
+    let previous = site.start_with("a", NAME);
+    site.wait_for_next_tick();
+    write("new", time);
+    let _next = site.start_with("b", NAME);
+    poll_until("a later tick", || (*site.checked_ticks().last()? > time.as_second()).then_some(()));
+    stop(previous);
+    site.wait_for_lines("daily", 1);
+}
+
+/// Regression: on files, the new entries waited for the end of that run.
+#[test]
+fn running_job_of_the_previous_version_holds_up_no_other_entry() {
+    let site = Site::new(None, "", "");
+    site.write("crontab", &format!("@every 2s echo >>started; {WAIT_FOR_GATE}\n"));
+    let replica = site.start_with("a", NAME);
+    site.wait_for_lines("started", 1);
+    site.write_version("new");
+    replica.signal(Signal::HUP);
+    site.wait_for_version("new");
+    site.write("gate", "");
+    wait_for_log(&replica, "removed job");
+}
+
 #[test]
 fn version_that_has_waited_too_long_is_a_warning() {
     let server = Postgres::start(&[]).unwrap();
@@ -97,6 +130,9 @@ fn version_that_has_waited_too_long_is_a_warning() {
     check.args(["lock", "shop/crontab/waiting", "--url", &site.url, "--"]);
     let output = check.args([env!("CARGO_BIN_EXE_tenure"), "check", "--all"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stdout).contains("crontab waits"), "{output:?}");
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("has waited for over ten minutes"),
+        "{output:?}"
+    );
     site.tenure("check --all").ok();
 }

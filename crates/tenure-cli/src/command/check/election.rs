@@ -195,6 +195,10 @@ fn describe_leader(entry: &Assessment, now: WallTime) -> String {
                 reason.unwrap_or("no response from a quorum")
             )
         }
+        (View::Led(leader), Condition::CrontabWaiting) => format!(
+            "{name}: a new version of the crontab has waited for over ten minutes, on {}; stop the other version's schedulers, or resume the prefix",
+            human::leader_name(leader)
+        ),
         (View::Led(leader), _) => format!(
             "{name} is led by {}, token {}, for {}{}",
             human::leader_name(leader),

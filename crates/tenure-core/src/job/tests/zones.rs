@@ -59,3 +59,15 @@ fn start_is_refused_only_if_the_zone_of_its_machine_gives_other_slots() {
         }
     }
 }
+
+/// Regression: the laptop's zone became the job's, so the servers were refused from then on.
+#[test]
+fn manual_run_does_not_change_the_zone() {
+    let [server, laptop] = [0, -5].map(|hours| Calendar::of_machine(zone(hours)));
+    let mut store = Store::default();
+    start(&mut store, "24", &server, "2027-03-26T03:00");
+    let now = "2027-03-26T15:00:00Z";
+    let again = JobSpec { mode: Mode::Again, ..period(24 * HOUR, &laptop, now) };
+    assert!(matches!(store.begin(&again, now).1, Decision::Failed(StartError::OtherZone(_))));
+    assert!(matches!(start(&mut store, "24", &server, "2027-03-27T03:00"), Decision::Start(_)));
+}
