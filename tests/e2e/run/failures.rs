@@ -64,7 +64,7 @@ const FAILURES: [Failure; 6] = [
     Failure {
         name: "hangs",
         flags: "--once-per v1 --attempts 2 --backoff 20s..20s",
-        broken_flags: "--time-limit 1s",
+        broken_flags: "--time-limit 1s --drain-timeout 300ms",
         script: "trap '' TERM; sleep 1000",
         event: ("stepping_aside", "time_limit"),
         max_starts: 1,

@@ -156,6 +156,24 @@ fn wait_for_background_work_is_logged_and_ends_at_the_time_limit() {
     assert!(log.contains("--stop-children") && log.contains("processes=\"sleep ("), "{log}");
 }
 
+/// Regression: the signal killed the background work, and the run counted as a success.
+#[test]
+fn signal_for_the_command_spares_its_background_work() {
+    let dir = tempfile::tempdir().unwrap();
+    let (flags, gate) =
+        (format!("--url {} --once-per v1", file_url(dir.path())), dir.path().join("gate"));
+    let script = format!("(until [ -e {} ]; do sleep 0.1; done; echo uploaded) &", gate.display());
+    let mut run = Wrapper::spawn(dir.path(), &Arc::default(), "a", "job", &flags, &script);
+    tenure_test_support::wait_until("the wait", || {
+        run.process.stderr().contains("--stop-children")
+    });
+    run.process.signal(Signal::HUP);
+    sleep(Duration::from_secs(1));
+    fs::write(gate, "").unwrap();
+    run.wait_for_output("uploaded");
+    assert_eq!(run.process.exit_code(), 0);
+}
+
 #[test]
 fn misleading_slots_are_refused_or_reported() {
     let dir = tempfile::tempdir().unwrap();

@@ -159,12 +159,17 @@ fn timeout_flag_on_job_suggests_time_limit() {
 
 #[test]
 fn constant_slot_name_warns_even_when_quiet() {
-    let dir = tempfile::tempdir().unwrap();
-    let url = file_url(dir.path());
     for (name, is_reported) in [("init", true), ("v1", false)] {
-        let start = || job(&url, &format!("-q --once-per {name}"), "true").expect(0).err;
-        assert_eq!(start(), "");
-        assert_eq!(start().contains("never changes"), is_reported, "{name}");
+        let dir = tempfile::tempdir().unwrap();
+        let url = file_url(dir.path());
+        // Unlike the command, the library starts a job under any name.
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
+            let elector = tenure::Elector::connect(&url).await.unwrap();
+            let first = elector.candidate("job", "a").job().once_for(name);
+            first.run(|_| async { Ok::<_, tenure::Error>(()) }).await.unwrap();
+        });
+        let log = job(&url, &format!("-q --once-per {name}"), "true").expect(0).err;
+        assert_eq!(log.contains("never changes"), is_reported, "{name}");
     }
 }
 

@@ -65,7 +65,8 @@ fn for_each<T: Send>(
 fn running_service_returns_after_a_reset() {
     for_each([DROP, TRUNCATE], |reset, dir, server| {
         // Tables that are left over in `public` must not prevent the repair.
-        tenure("lock web -- true").url(&server.url()).ok();
+        tenure("lock web -- true").url(&format!("{}&schema=tenure", server.url())).ok();
+        server.sql("CREATE TABLE public.tenure_lease (LIKE tenure.tenure_lease)").unwrap();
         let service = serve(dir, "web", &server.url());
         wait_for_starts(dir, 1, &service);
         assert!(!service.process.stderr().contains("grace period"), "the first use is immediate");

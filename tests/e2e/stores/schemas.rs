@@ -18,7 +18,11 @@ use crate::support::{
 #[test]
 fn logged_sql_sets_up_a_role_without_privileges() {
     let (server, url) = database();
-    for schema in ["tenure", "public"] {
+    for schema in ["public", "tenure"] {
+        // Tables in `public` would keep Tenure from creating others.
+        server
+            .sql("DROP TABLE IF EXISTS tenure_lease, tenure_lease_line, tenure_lease_slots")
+            .unwrap();
         let lock =
             || tenure("run job --once-per v1 -- true").url(&format!("{url}&schema={schema}"));
         let log = lock().run().expect(125).err;

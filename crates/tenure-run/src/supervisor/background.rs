@@ -77,9 +77,14 @@ impl Supervisor {
                 self.report_deferred_exit();
             }
         } else if deferred.log_at.take_if(|at| *at <= now).is_some() {
+            let advice = if waits_for_all {
+                "--wait-children, or an entry that ends in &, waits for daemons too"
+            } else {
+                "--stop-children stops them instead"
+            };
             tracing::info!(
                 processes = tree::describe(&processes).join(", "),
-                "command exited, waiting for its background processes; --stop-children stops them instead"
+                "command exited, waiting for its background processes; {advice}"
             );
         }
     }

@@ -87,23 +87,23 @@ fn edited_entry_runs_the_tick_that_the_previous_version_has_left() {
     assert_eq!(site.lines("versions").len(), 1);
 }
 
-/// Regression: the frequent entry's ticks counted as those of the entry that was moved.
+/// The retired job has the schedule of another new entry, and is still this one's predecessor.
 #[test]
-fn rescheduled_entry_inherits_nothing_from_another_edited_entry() {
+fn rescheduled_entry_repeats_no_tick() {
     let site = Site::new(None, "", "");
+    let _check = finally(|| _ = site.checked_ticks());
     let time = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(15);
-    let write = |version, time: jiff::Timestamp| {
-        let daily = time.strftime("%-S %-M %-H * * * * echo >>daily");
-        site.write("crontab", &format!("CRON_TZ=UTC\n{daily}\n@every 2s {LOG_TICK} # {version}\n"));
-    };
-    write("old", time + jiff::SignedDuration::from_hours(1));
+    let (daily, monthly) =
+        (time.strftime("%-S %-M %-H * * * *"), time.strftime("%-S %-M %-H %-d * * *"));
+    site.write("crontab", &format!("CRON_TZ=UTC\n{daily} {LOG_TICK}\n"));
     let previous = site.start_with("a", NAME);
-    site.wait_for_next_tick();
-    write("new", time);
+    poll_until("the declaration", || site.tenure("jobs").run().out.contains("shop/").then_some(()));
+    let entries = format!("{monthly} {LOG_TICK}\n{daily} true\n@every 2s echo >>later");
+    site.write("crontab", &format!("CRON_TZ=UTC\n{entries}\n"));
     let _next = site.start_with("b", NAME);
-    poll_until("a later tick", || (*site.checked_ticks().last()? > time.as_second()).then_some(()));
+    site.wait_for_lines("ticks", 1);
     stop(previous);
-    site.wait_for_lines("daily", 1);
+    site.wait_for_lines("later", 3);
 }
 
 /// Regression: on files, the new entries waited for the end of that run.

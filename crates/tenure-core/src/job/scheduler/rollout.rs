@@ -340,9 +340,6 @@ impl Rollout {
     /// Opens and closes the entries by their records, and begins a takeover if that leaves any closed.
     fn on_listed(&mut self, jobs: Jobs, now: Moment, wall: WallTime) {
         let is_behind = self.last_leader == Leader::Other;
-        let records = self.unnamed.keys().filter_map(|name| jobs.get(name));
-        let new_schedules =
-            records.filter(|job| job.is_newly_declared()).filter_map(Job::schedule).collect();
         for (name, entry) in &mut self.unnamed {
             let record = jobs.get(name).filter(|_| self.has_removals);
             let gate = match (record, entry.gate) {
@@ -368,8 +365,7 @@ impl Rollout {
                     });
                     let is_new = record.is_some_and(Job::is_newly_declared);
                     let retired = is_new.then_some(retired).into_iter().flatten();
-                    let retired = retired.map(|(_, job)| job);
-                    let past = Inheritance::new(entry, retired, &new_schedules, wall).past;
+                    let past = Inheritance::new(entry, retired.map(|(_, job)| job), wall).past;
                     self.steps.push_back(Step::Open(entry.job.clone(), past));
                 }
                 _ => {}

@@ -1,10 +1,9 @@
 //! Which ticks the previous version of a crontab has left to a new entry.
 //!
 //! Nothing says which job an edited entry was. So its *predecessors* are the retired jobs with the same
-//! schedule. If there is none, they are those whose schedule no other new entry has. It runs no tick up to the
-//! latest that they have taken.
+//! schedule, or all retired jobs if there is none. It runs no tick up to the latest that they have taken.
 
-use alloc::{collections::BTreeSet, vec::Vec};
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Entry;
@@ -20,21 +19,18 @@ pub(super) struct Inheritance {
 }
 
 impl Inheritance {
-    /// `retired` are the application's jobs that this version lacks. `new_schedules` are the fingerprints of
-    /// the entries that it adds.
+    /// `retired` are the application's jobs that this version lacks.
     pub(super) fn new<'a>(
         entry: &Entry,
         retired: impl Iterator<Item = &'a Job>,
-        new_schedules: &BTreeSet<u32>,
         wall: WallTime,
     ) -> Self {
         let schedule = &entry.job.schedule;
         let tick = schedule.latest(wall);
         let was_removed_before = |job: &Job, at| job.removed_at().is_some_and(|it| it < at);
-        let (alike, mut others): (Vec<_>, Vec<_>) = retired
+        let (alike, others): (Vec<_>, Vec<_>) = retired
             .filter(|job| !was_removed_before(job, tick.before(MAX_CLOCK_SKEW)))
             .partition(|job| job.schedule() == Some(schedule.fingerprint));
-        others.retain(|job| job.schedule().is_none_or(|it| !new_schedules.contains(&it)));
         let latest = |jobs: &[&Job]| {
             let ticks = jobs.iter().filter_map(|job| job.latest_tick());
             ticks.filter(|at| at.since(wall) <= MAX_CLOCK_SKEW).max().unwrap_or_default()

@@ -147,12 +147,10 @@ impl Takeover {
         let retired =
             self.jobs.iter().filter(|(name, job)| !names.contains(*name) && job.belongs_to(app));
         let retired: Vec<_> = retired.map(|(_, job)| job).collect();
-        let new_entries = entries.values().filter(|entry| entry.gate != Gate::Open);
-        let new_schedules = new_entries.map(|entry| entry.job.schedule.fingerprint).collect();
         let declaring = self.declaring.insert(VecDeque::new());
         for (name, entry) in entries.iter_mut().filter(|(_, entry)| entry.gate != Gate::Open) {
             let Inheritance { past, first_tick } =
-                Inheritance::new(entry, retired.iter().copied(), &new_schedules, wall);
+                Inheritance::new(entry, retired.iter().copied(), wall);
             let declaration =
                 |update| Declaration { name: name.clone(), update, past, is_written: false };
             if let Some(job) = self.jobs.get(name) {
