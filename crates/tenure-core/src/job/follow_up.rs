@@ -3,14 +3,17 @@
 //! **Invariant:** only [`RetryPolicy::retry_at`] decides whether a failure is final. If a retry that
 //! it has promised does not start, the run of the next slot reports that failure.
 
-use alloc::vec::Vec;
+use alloc::{format, vec::Vec};
 use core::time::Duration;
 
-use super::{JobSpec, LostRun, Mode, Schedule, SlotRequest, Start};
+use super::{JobSpec, LostRun, Mode, Schedule, SlotRequest, Start, slot::Tick};
 use crate::{
     ElectionName, WallTime,
     work::{Deadline, FollowUp, Job, Run, RunReason, RunResult},
 };
+
+/// Follows the crontab's `--name`. It has the form of the ids of 0.1.11, which are not in force either.
+const PROVISIONAL_SUFFIX: &str = "/cron-new";
 
 /// Whether one run is retried if it does not succeed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -57,6 +60,11 @@ impl JobSpec {
     }
 }
 
+/// Whether this crontab has run the job, but has not declared it.
+pub(super) fn is_provisional(crontab: &ElectionName) -> bool {
+    crontab.as_str().ends_with(PROVISIONAL_SUFFIX)
+}
+
 /// What a new run needs to know about the job's earlier runs.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
@@ -86,6 +94,16 @@ impl History {
         }
     }
 
+    /// The crontab that a tick records. After the store has lost its data, a replica may not know yet that
+    /// another version has taken over. So only a declaration puts an unnamed job in force, and never a tick.
+    fn crontab_after(&self, tick: &Tick) -> Option<ElectionName> {
+        let app = tick.crontab.as_ref()?;
+        if tick.ends_at_removal && self.crontab.as_ref().is_none_or(is_provisional) {
+            return ElectionName::new(format!("{app}{PROVISIONAL_SUFFIX}")).ok();
+        }
+        Some(app.clone())
+    }
+
     /// The follow-up of a run that starts or ends at `now`.
     pub(super) fn follow_up(
         &self,
@@ -102,7 +120,7 @@ impl History {
             follow_up.is_out_of_time = follow_up.retry_at.is_none() && policy.backoff.is_some();
         }
         if spec.mode == Mode::Scheduled {
-            follow_up.crontab = tick.and_then(|tick| tick.crontab.clone());
+            follow_up.crontab = tick.and_then(|tick| self.crontab_after(tick));
         }
         let next = tick.map(|tick| tick.schedule.next(run.started.max(tick.at)));
         let Some(next) = next.filter(|next| *next != Schedule::NEVER) else {

@@ -148,7 +148,7 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
             reconciler: Reconciler {
                 reader: reader.clone(),
                 crontab: app,
-                has_taken_over: Arc::default(),
+                may_declare: Arc::default(),
                 output,
             },
             reconciliations: JoinSet::new(),
@@ -295,9 +295,8 @@ impl Daemon<'_> {
                 _ => self.listing = JoinSet::from_iter([self.reader.clone().jobs()]),
             }
         }
-        let has_taken_over = driver.rollout.has_taken_over();
-        self.reconciler.has_taken_over.store(has_taken_over, Ordering::Relaxed);
-        if !has_taken_over {
+        self.reconciler.may_declare.store(driver.rollout.may_declare(), Ordering::Relaxed);
+        if !driver.rollout.has_taken_over() {
             self.retirements = JoinSet::new();
         }
         self.leads.set_crontab_waiting(driver.rollout.has_waited_too_long(clock::moment()));
@@ -318,7 +317,7 @@ impl Daemon<'_> {
         self.reconciliations.spawn(self.reconciler.clone().create_all(new));
         self.reconciliations.spawn(self.reconciler.clone().declare_all(present));
         if let Some(app) = &self.reconciler.crontab
-            && self.reconciler.has_taken_over.load(Ordering::Relaxed)
+            && self.rollout.as_ref().is_some_and(|driver| driver.rollout.has_taken_over())
         {
             let retire = |(name, job)| self.reconciler.clone().retire(name, view(job));
             jobs.retain(|_, job| job.belongs_to(app));

@@ -31,8 +31,8 @@ pub(super) struct Reconciler {
     pub(super) reader: Reader,
     /// The `--name`.
     pub(super) crontab: Option<ElectionName>,
-    /// This version has taken over. Until then, a record for a new unnamed entry would let that run.
-    pub(super) has_taken_over: Arc<AtomicBool>,
+    /// This version is in force. Otherwise, a record for a new unnamed entry would let that run.
+    pub(super) may_declare: Arc<AtomicBool>,
     pub(super) output: Output,
 }
 
@@ -60,7 +60,7 @@ impl Reconciler {
     ) -> Result<(), StoreError> {
         let view = self.reader.clone().read(entry.name.clone()).await?;
         if entry.is_unnamed
-            && !self.has_taken_over.load(Ordering::Relaxed)
+            && !self.may_declare.load(Ordering::Relaxed)
             && !view
                 .job
                 .as_ref()

@@ -11,7 +11,7 @@ use core::time::Duration;
 use super::{CronJob, JobView};
 use crate::{
     ElectionName, WallTime,
-    job::Schedule,
+    job::{Schedule, follow_up::is_provisional},
     work::{Deadline, FollowUp, Job, JobUpdate},
 };
 
@@ -110,7 +110,8 @@ impl JobView {
         let crontab = if job.was_run_elsewhere() { job.crontab() } else { crontab };
         // During a deploy, two crontabs may have the job. So that they do not keep taking it from
         // each other, a replica takes it from another crontab only when it loads its file.
-        let is_adopted = job.crontab() != crontab && (is_loading || job.crontab().is_none());
+        let is_adopted =
+            job.crontab() != crontab && (is_loading || job.crontab().is_none_or(is_provisional));
         let (crontab, deadline) = (crontab.cloned(), deadline.filter(|_| is_excused));
         (is_excused || is_adopted).then_some(JobUpdate::Schedule { crontab, schedule, deadline })
     }

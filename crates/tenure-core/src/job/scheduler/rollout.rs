@@ -263,6 +263,12 @@ impl Rollout {
         self.has_taken_over
     }
 
+    /// Whether this replica may declare its unnamed entries again, as after the store has lost its data.
+    #[must_use]
+    pub fn may_declare(&self) -> bool {
+        self.has_taken_over && self.leader() == Leader::Own
+    }
+
     /// Whether this entry of the crontab is to be scheduled.
     #[must_use]
     pub fn is_open(&self, name: &ElectionName) -> bool {

@@ -250,6 +250,24 @@ fn job_belongs_to_the_name_that_has_scheduled_it() {
     }
 }
 
+/// Regression: after the store had lost its data, a late tick put the job of a replaced version back in force.
+#[test]
+fn only_a_declaration_puts_an_unnamed_job_in_force() {
+    let (mut store, app) = (Store::default(), "shop".parse().unwrap());
+    let run = |store: &mut Store, date| {
+        store.run(&spec(tick(date).slot.unwrap().unless_removed(true)), &day(date), OK).unwrap();
+    };
+    for date in [16, 17] {
+        run(&mut store, date);
+        assert!(store.job().belongs_to(&app) && !store.job().is_in_force(&app));
+    }
+    let view = JobView { job: Some(store.job().clone()), ..JobView::default() };
+    let update = view.reconcile(&entry(WEEKDAYS), Some(&app), false, store.wall());
+    store.update(update);
+    run(&mut store, 18);
+    assert!(store.job().is_in_force(&app));
+}
+
 #[test]
 fn unnamed_entry_takes_no_tick_while_it_is_removed() {
     let unnamed = |date| spec(tick(date).slot.unwrap().unless_removed(true));

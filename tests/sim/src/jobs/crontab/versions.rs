@@ -31,6 +31,7 @@ use crate::{JobMutant, Violation, jobs::wall_time, trace::Trace, world::MS};
 const STEP: u64 = 100 * MS;
 const TTL: u64 = 4 * SECOND;
 const PERIOD: u64 = 20 * SECOND;
+const RECONCILE_INTERVAL: u64 = 5 * SECOND;
 const MAX_SKEW: u64 = 3 * SECOND;
 const FAULTS_END: u64 = 200 * SECOND;
 const END: u64 = FAULTS_END + 3 * PERIOD;
@@ -322,7 +323,35 @@ impl Simulation<'_> {
                 }
                 Step::Open(job, past) => replica.scheduler.insert_after(job, past, wall),
                 Step::Close(name) => replica.scheduler.remove(&name),
-                Step::Retired(_) | Step::TookOver | Step::Waiting(_) => {}
+                Step::TookOver => self.retire_others(replica.version, wall),
+                Step::Retired(_) | Step::Waiting(_) => {}
+            }
+        }
+        if !is_cut && rollout.may_declare() && self.now.is_multiple_of(RECONCILE_INTERVAL) {
+            self.declare_again(replica.version, wall);
+        }
+    }
+
+    /// This and [`Self::declare_again`] stand in for the reconciler.
+    fn retire_others(&mut self, version: u64, wall: WallTime) {
+        let own = entries(version).map(|entry| entry.name);
+        for (name, view) in self.jobs.clone() {
+            let is_missing =
+                !own.contains(&name) && view.job.as_ref().is_some_and(|job| job.belongs_to(&app()));
+            if is_missing && let Some((Some(update), _)) = view.reconcile_missing(true, wall) {
+                self.update(name, update);
+            }
+        }
+    }
+
+    fn declare_again(&mut self, version: u64, wall: WallTime) {
+        for entry in entries(version) {
+            let update = match self.jobs.get(&entry.name).filter(|view| view.job.is_some()) {
+                Some(view) => view.reconcile(&entry, Some(&app()), false, wall),
+                None => entry.declaration(Some(&app()), Deadline::Unchanged, wall),
+            };
+            if let Some(update) = update {
+                self.update(entry.name, update);
             }
         }
     }
