@@ -166,7 +166,7 @@ fn constant_slot_name_warns_even_when_quiet() {
         tokio::runtime::Runtime::new().unwrap().block_on(async {
             let elector = tenure::Elector::connect(&url).await.unwrap();
             let first = elector.candidate("job", "a").job().once_for(name);
-            first.run(|_| async { Ok::<_, tenure::Error>(()) }).await.unwrap();
+            let _outcome = first.run(|_| async { Ok::<_, tenure::Error>(()) }).await.unwrap();
         });
         let log = job(&url, &format!("-q --once-per {name}"), "true").expect(0).err;
         assert_eq!(log.contains("never changes"), is_reported, "{name}");

@@ -295,7 +295,14 @@ impl Daemon<'_> {
                 _ => self.listing = JoinSet::from_iter([self.reader.clone().jobs()]),
             }
         }
-        self.reconciler.may_declare.store(driver.rollout.may_declare(), Ordering::Relaxed);
+        let may_declare = driver.rollout.may_declare();
+        let could_declare = self.reconciler.may_declare.swap(may_declare, Ordering::Relaxed);
+        // A store that has lost the version's lease may have lost the records too.
+        if may_declare && !could_declare {
+            let unnamed = self.crontab.entries.iter().filter(|entry| entry.job.is_unnamed);
+            let entries = unnamed.map(|entry| (entry.job.clone(), entry.deadline)).collect();
+            self.reconciliations.spawn(self.reconciler.clone().check_all(entries));
+        }
         if !driver.rollout.has_taken_over() {
             self.retirements = JoinSet::new();
         }

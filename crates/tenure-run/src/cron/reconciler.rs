@@ -25,6 +25,9 @@ use super::{reader::Reader, tick_log::notice};
 /// How often the store is read between ticks. That also finds an outage, and keeps a proxy from
 /// silently dropping an idle connection, which would delay the next tick.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The limits of [`Reconciler::check_all`]. On Kubernetes, no job ever comes into force.
+const MAX_CHECKS: u32 = 3;
+const RECHECK_DELAY: Duration = Duration::from_millis(1500);
 
 #[derive(Clone)]
 pub(super) struct Reconciler {
@@ -52,22 +55,31 @@ impl Reconciler {
         }
     }
 
-    /// Reads one job's record, creates it if it is missing, and otherwise updates it.
+    /// Checks each job now, because [`Self::poll`] would need minutes for a long file. A job that runs cannot be
+    /// declared, so those that were not in force are checked again.
+    pub(super) async fn check_all(self, mut entries: Vec<(CronJob, Deadline)>) {
+        for _ in 0..MAX_CHECKS {
+            for (entry, deadline) in std::mem::take(&mut entries) {
+                if !matches!(self.check(&entry, deadline).await, Ok(true)) {
+                    entries.push((entry, deadline));
+                }
+            }
+            sleep(RECHECK_DELAY).await;
+        }
+    }
+
+    /// Reads one job's record, creates it if it is missing, and otherwise updates it. Returns whether it was in
+    /// force already.
     pub(super) async fn check(
         &self,
         entry: &CronJob,
         deadline: Deadline,
-    ) -> Result<(), StoreError> {
+    ) -> Result<bool, StoreError> {
         let view = self.reader.clone().read(entry.name.clone()).await?;
-        if entry.is_unnamed
-            && !self.may_declare.load(Ordering::Relaxed)
-            && !view
-                .job
-                .as_ref()
-                .zip(self.crontab.as_ref())
-                .is_some_and(|(job, app)| job.is_in_force(app))
-        {
-            return Ok(());
+        let record = view.job.as_ref().zip(self.crontab.as_ref());
+        let is_in_force = record.is_some_and(|(job, app)| job.is_in_force(app));
+        if entry.is_unnamed && !is_in_force && !self.may_declare.load(Ordering::Relaxed) {
+            return Ok(false);
         }
         // A reset of the store has removed the record. Without one, no alarm would notice a missing run.
         if view.job.is_none()
@@ -77,7 +89,7 @@ impl Reconciler {
             let _ = self.reader.update(&entry.name, update).await;
         }
         self.declare(entry, &view, false).await;
-        Ok(())
+        Ok(is_in_force)
     }
 
     /// Declares the jobs of a file that was just loaded, one at a time, so that ticks are not delayed.

@@ -34,15 +34,18 @@ pub(super) struct DeferredExit {
 }
 
 impl Supervisor {
+    /// A plain command is no service if it runs under the name of a job.
+    pub(super) fn is_service(&self) -> bool {
+        self.settings.work_kind() == WorkKind::Service && self.tenure.run.is_none()
+    }
+
     /// Returns false if the command's exit is to be reported at once.
     pub(super) fn defer_exit(&mut self, status: End) -> bool {
         let flags = &self.settings.options.job;
-        let is_service =
-            self.settings.work_kind() == WorkKind::Service && self.tenure.run.is_none();
         // Background processes ignore Ctrl-C, which must end them too.
         let is_interrupted =
             i32::from(status.code()) == 128 + SIGINT && self.workload.children.has_terminal();
-        let waits = (flags.wait_children || !(flags.stop_children || is_service))
+        let waits = (flags.wait_children || !(flags.stop_children || self.is_service()))
             && !is_interrupted
             && self.machine.phase() == Phase::Running;
         if waits {

@@ -81,10 +81,7 @@ impl Supervisor {
     pub(super) fn forward(&mut self, signal: i32) {
         // The signal was meant for the command. It would kill the background work of a run that counts as a success.
         let is_job_control = signal == SIGTSTP || signal == Signal::CONT.as_raw();
-        if self.deferred_exit.is_some()
-            && !self.settings.options.job.wait_children
-            && !is_job_control
-        {
+        if self.deferred_exit.is_some() && !self.is_service() && !is_job_control {
             return;
         }
         if signal == Signal::CONT.as_raw() {

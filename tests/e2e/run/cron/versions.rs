@@ -87,6 +87,25 @@ fn edited_entry_runs_the_tick_that_the_previous_version_has_left() {
     assert_eq!(site.lines("versions").len(), 1);
 }
 
+/// Regression: the frequent entry's ticks counted as those of the entry that was moved.
+#[test]
+fn rescheduled_entry_inherits_nothing_from_another_edited_entry() {
+    let site = Site::new(None, "", "");
+    let time = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(15);
+    let write = |version, time: jiff::Timestamp| {
+        let daily = time.strftime("%-S %-M %-H * * * * date >>daily");
+        site.write("crontab", &format!("CRON_TZ=UTC\n{daily}\n@every 2s {LOG_TICK} # {version}\n"));
+    };
+    write("old", time + jiff::SignedDuration::from_hours(1));
+    let previous = site.start_with("a", NAME);
+    site.wait_for_next_tick();
+    write("new", time);
+    let _next = site.start_with("b", NAME);
+    poll_until("a later tick", || (*site.checked_ticks().last()? > time.as_second()).then_some(()));
+    stop(previous);
+    site.wait_for_lines("daily", 1);
+}
+
 /// The retired job has the schedule of another new entry, and is still this one's predecessor.
 #[test]
 fn rescheduled_entry_repeats_no_tick() {

@@ -28,7 +28,7 @@ use crate::{
     hash::fnv1a,
     work::{Deadline, Job, JobUpdate},
 };
-use inheritance::Inheritance;
+use inheritance::{Additions, Inheritance};
 use takeover::Takeover;
 
 /// How long the replicas of the previous version get to fill a vacancy. Behind a pooler they poll for it.
@@ -346,6 +346,8 @@ impl Rollout {
     /// Opens and closes the entries by their records, and begins a takeover if that leaves any closed.
     fn on_listed(&mut self, jobs: Jobs, now: Moment, wall: WallTime) {
         let is_behind = self.last_leader == Leader::Other;
+        let is_added = |it: &&CronJob| jobs.get(&it.name).is_some_and(Job::is_newly_declared);
+        let additions = Additions::new(self.unnamed.values().map(|it| &it.job).filter(is_added));
         for (name, entry) in &mut self.unnamed {
             let record = jobs.get(name).filter(|_| self.has_removals);
             let gate = match (record, entry.gate) {
@@ -371,7 +373,7 @@ impl Rollout {
                     });
                     let is_new = record.is_some_and(Job::is_newly_declared);
                     let retired = is_new.then_some(retired).into_iter().flatten();
-                    let past = Inheritance::new(entry, retired.map(|(_, job)| job), wall).past;
+                    let past = Inheritance::new(entry, retired, &additions, wall).past;
                     self.steps.push_back(Step::Open(entry.job.clone(), past));
                 }
                 _ => {}

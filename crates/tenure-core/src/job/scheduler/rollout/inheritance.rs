@@ -1,16 +1,45 @@
 //! Which ticks the previous version of a crontab has left to a new entry.
 //!
 //! Nothing says which job an edited entry was. So its *predecessors* are the retired jobs with the same
-//! schedule, or all retired jobs if there is none. It runs no tick up to the latest that they have taken.
+//! schedule. If there is none, they are those with the same program, and those that resemble no new entry in
+//! either. It runs no tick up to the latest that they have taken.
 
-use alloc::vec::Vec;
+use alloc::{collections::BTreeSet, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::Entry;
-use crate::{WallTime, job::scheduler::Past, work::Job};
+use crate::{
+    ElectionName, WallTime,
+    job::scheduler::{CronJob, Past},
+    work::Job,
+};
 
 /// How far the hosts' clocks may differ. A tick that is further ahead was taken by a wrong clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
+
+/// The schedules and programs of the entries that a version adds.
+pub(super) struct Additions {
+    schedules: BTreeSet<u32>,
+    programs: BTreeSet<String>,
+}
+
+impl Additions {
+    pub(super) fn new<'a>(entries: impl Iterator<Item = &'a CronJob>) -> Self {
+        let (schedules, programs) =
+            entries.map(|it| (it.schedule.fingerprint, String::from(program(&it.name)))).unzip();
+        Self { schedules, programs }
+    }
+
+    fn resemble(&self, name: &ElectionName, job: &Job) -> bool {
+        self.programs.contains(program(name))
+            || job.schedule().is_some_and(|it| self.schedules.contains(&it))
+    }
+}
+
+/// A derived name without its hash: `shop/backup`.
+fn program(name: &ElectionName) -> &str {
+    name.as_str().rsplit_once('-').map_or(name.as_str(), |(program, _)| program)
+}
 
 pub(super) struct Inheritance {
     pub(super) past: Past,
@@ -22,15 +51,22 @@ impl Inheritance {
     /// `retired` are the application's jobs that this version lacks.
     pub(super) fn new<'a>(
         entry: &Entry,
-        retired: impl Iterator<Item = &'a Job>,
+        retired: impl Iterator<Item = (&'a ElectionName, &'a Job)>,
+        additions: &Additions,
         wall: WallTime,
     ) -> Self {
         let schedule = &entry.job.schedule;
         let tick = schedule.latest(wall);
         let was_removed_before = |job: &Job, at| job.removed_at().is_some_and(|it| it < at);
-        let (alike, others): (Vec<_>, Vec<_>) = retired
-            .filter(|job| !was_removed_before(job, tick.before(MAX_CLOCK_SKEW)))
-            .partition(|job| job.schedule() == Some(schedule.fingerprint));
+        let (mut alike, mut others) = (Vec::new(), Vec::new());
+        let since = tick.before(MAX_CLOCK_SKEW);
+        for (name, job) in retired.filter(|(_, job)| !was_removed_before(job, since)) {
+            if job.schedule() == Some(schedule.fingerprint) {
+                alike.push(job);
+            } else if program(name) == program(&entry.job.name) || !additions.resemble(name, job) {
+                others.push(job);
+            }
+        }
         let latest = |jobs: &[&Job]| {
             let ticks = jobs.iter().filter_map(|job| job.latest_tick());
             ticks.filter(|at| at.since(wall) <= MAX_CLOCK_SKEW).max().unwrap_or_default()

@@ -12,7 +12,7 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Entry, Gate, Inheritance, Jobs, Request, Response, Step};
+use super::{Additions, Entry, Gate, Inheritance, Jobs, Request, Response, Step};
 use crate::{
     ElectionName, WallTime,
     job::scheduler::{JobView, Past},
@@ -146,11 +146,13 @@ impl Takeover {
         }
         let retired =
             self.jobs.iter().filter(|(name, job)| !names.contains(*name) && job.belongs_to(app));
-        let retired: Vec<_> = retired.map(|(_, job)| job).collect();
+        let retired: Vec<_> = retired.collect();
+        let closed = entries.values().filter(|entry| entry.gate != Gate::Open);
+        let additions = Additions::new(closed.map(|entry| &entry.job));
         let declaring = self.declaring.insert(VecDeque::new());
         for (name, entry) in entries.iter_mut().filter(|(_, entry)| entry.gate != Gate::Open) {
             let Inheritance { past, first_tick } =
-                Inheritance::new(entry, retired.iter().copied(), wall);
+                Inheritance::new(entry, retired.iter().copied(), &additions, wall);
             let declaration =
                 |update| Declaration { name: name.clone(), update, past, is_written: false };
             if let Some(job) = self.jobs.get(name) {
