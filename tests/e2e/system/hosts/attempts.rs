@@ -26,7 +26,9 @@ fn start_cron(site: &mut Deployment, dir: &Path, host: usize) {
     };
     // Cron clears the environment, and the real home directory would remember an earlier cluster.
     let settings = format!("MAILTO=\"\"\nXDG_STATE_HOME={}/state{host}\n", dir.display());
-    let table = [settings, line("retried", "--attempts 2"), line("once", "")].concat();
+    // The process that records the work of `retried` never ends by itself.
+    let retried = line("retried", "--attempts 2 --stop-children");
+    let table = [settings, retried, line("once", "")].concat();
     fs::write(dir.join(format!("crontab{host}")), table).unwrap();
     let script = format!(
         "for dir in /run /etc/cron.d /var/spool/cron/crontabs; do mount -t tmpfs none $dir; done\n\
