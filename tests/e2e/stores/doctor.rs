@@ -44,11 +44,13 @@ fn postgres_gets_a_warning_only_for_a_risk() {
     for (url, expected) in [
         (url.clone(), ""),
         (format!("{url}&listen=no"), ""),
-        (format!("{url}&schema=tenure"), "setup"),
+        (format!("{url}&currentSchema=staging"), "setup"),
         (url.replace("postgres@", "app@"), "push"),
     ] {
         assert_eq!(warnings(&url), expected, "{url}");
     }
+    let second_place = tenure("doctor").url(&format!("{url}&schema=tenure")).run();
+    second_place.expect(5).assert_error(&["schema=public"]);
     for setting in ["fsync=off", "full_page_writes=off"] {
         let server = Postgres::start(&[setting]).unwrap();
         assert_eq!(warnings(&server.url()), "one-holder", "{setting}");

@@ -138,12 +138,17 @@ pub(super) fn application_is_paused_by_prefix(store: &Store<'_>) {
     command.env("XDG_STATE_HOME", store.dir);
     let _cron = Process::start("cron", command, &store.dir.join("cron.log"), &store.journal);
     wait_until("a job that has not run", || store.run("jobs").out.contains("shop/new"));
+    let version = "shop/crontab/version";
+    wait_until("a version in force", || store.run(&format!("leader {version}")).code == Some(0));
     wait_for_verdict(store.url, "shop/orders", "OK", "2 of 2");
     store.run("pause shop/held").expect(0);
     store.run("pause --prefix typo/").expect(EXIT_NOT_FOUND);
 
     let paused = store.run("pause --prefix shop/").expect(0);
-    assert_eq!(paused.out, "shop/new\nshop/orders/0\nshop/orders/1\nshop/report\n");
+    assert_eq!(
+        paused.out,
+        format!("{version}\nshop/new\nshop/orders/0\nshop/orders/1\nshop/report\n")
+    );
     assert!(paused.err.contains("still running: shop/orders/0, shop/orders/1;"), "{paused:?}");
     assert_eq!(store.json("pause shop/new")["was_paused"], true);
     let try_run = |job| store.run(&format!("run {job} --no-wait -- echo ran"));
@@ -151,7 +156,7 @@ pub(super) fn application_is_paused_by_prefix(store: &Store<'_>) {
     try_run("shop/report").assert_not_run();
     assert_eq!(try_run("shopping").out, "ran\n");
 
-    let all = ["shop/held", "shop/new", "shop/orders/0", "shop/orders/1", "shop/report"];
+    let all = [version, "shop/held", "shop/new", "shop/orders/0", "shop/orders/1", "shop/report"];
     let again = json!({ "paused": true, "changed": [], "unchanged": all });
     assert_eq!(store.json("pause --prefix shop/"), again);
     assert_eq!(store.json("resume --prefix shop/")["changed"], json!(all));

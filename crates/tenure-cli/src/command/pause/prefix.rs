@@ -11,7 +11,7 @@ use tenure_command::{
     output::{human::count, json},
     store,
 };
-use tenure_core::ledger::Command;
+use tenure_core::{job::scheduler::rollout, ledger::Command};
 use tenure_serve::health::Kind;
 
 use crate::reader::Reader;
@@ -79,7 +79,9 @@ pub(super) async fn set_paused(prefix: &str, paused: bool, global: &GlobalArgs) 
         count(changed.len(), "election"),
         unchanged.len()
     ));
-    let led = list.iter().filter(|it| it.view().leader().is_some()).map(|it| it.name().as_str());
+    // A scheduler leads its crontab's version although nothing runs.
+    let work = list.iter().filter(|it| !rollout::is_version_name(it.name()));
+    let led = work.filter(|it| it.view().leader().is_some()).map(|it| it.name().as_str());
     if let Some(led) = Some(led.collect::<Vec<_>>()).filter(|led| paused && !led.is_empty()) {
         output.info(&format!("still running: {}; to stop one: tenure evict NAME", led.join(", ")));
     }
