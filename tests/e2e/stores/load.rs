@@ -282,7 +282,10 @@ fn late_grant_of_an_abandoned_attempt_is_not_reported_as_busy() {
     assert_eq!(attempt("order", 1000).err().unwrap()["code"], "no_quorum");
     // This sends the retry to another elector.
     let _other = attempt("other", 20_000).unwrap();
-    assert_eq!(attempt("order", 3000).err().unwrap()["code"], "no_quorum");
+    // The retry may also get the lock, if the first attempt has left no lease in its way.
+    if let Err(problem) = attempt("order", 3000) {
+        assert_eq!(problem["code"], "no_quorum");
+    }
 }
 
 #[test]

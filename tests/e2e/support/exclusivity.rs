@@ -10,11 +10,18 @@
 //!
 //! A tenure with no end lasts forever, so any later leader is a violation.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
+use tenure_test_support::poll;
 use tenure_testkit::safety::VIOLATION;
 
 use super::journal::{Entry, Journal};
+
+/// How long a former leader gets to report its loss at the end of a test.
+const LOSS_REPORT_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone)]
 struct Tenure {
@@ -28,13 +35,16 @@ struct Tenure {
 /// of panicking, so that a retry does not hide it.
 #[track_caller]
 pub(crate) fn check(journal: &Journal) {
-    let lines = journal.lines();
     if std::thread::panicking() {
-        if let Some(violation) = proven_violation(&lines) {
+        if let Some(violation) = proven_violation(&journal.lines()) {
             println!("{VIOLATION}: {violation}");
         }
         return;
     }
+    let lines = poll(LOSS_REPORT_TIME, Duration::from_millis(20), || {
+        Some(journal.lines()).filter(|lines| !awaits_loss(lines))
+    })
+    .unwrap_or_else(|| journal.lines());
     for election in elections(&lines) {
         let tenures = tenures(&lines, election);
         if let Some(violation) = find_overlap(&tenures) {
@@ -44,6 +54,14 @@ pub(crate) fn check(journal: &Journal) {
     if let Some(violation) = find_view_regression(&lines) {
         panic!("{VIOLATION}: {violation}\n{}", journal.tail(200));
     }
+}
+
+/// Whether a tenure has a successor but no end, as when a test ends just after it has resumed a leader. A late
+/// `lost` hides no overlap, because the tenure then lasts until the last deadline that its holder has reported.
+fn awaits_loss(lines: &[Entry]) -> bool {
+    elections(lines).into_iter().any(|election| {
+        tenures(lines, election).iter().rev().skip(1).any(|tenure| tenure.ended_at == u64::MAX)
+    })
 }
 
 /// The journal of an aborted test is incomplete, so a tenure without an end counts only until
@@ -201,6 +219,18 @@ mod tests {
         assert_eq!(super::proven_violation(&journal.lines()), None, "the first may be paused");
         emit(&journal, 1, 30, r#""event":"lease","token":5,"remaining_ms":1"#);
         assert!(super::proven_violation(&journal.lines()).unwrap().contains("both led"));
+    }
+
+    #[test]
+    fn loss_is_awaited_only_from_a_leader_that_has_a_successor() {
+        let journal = Journal::default();
+        let awaits_loss = || super::awaits_loss(&journal.lines());
+        elected(&journal, 1, 10, 1);
+        assert!(!awaits_loss());
+        elected(&journal, 2, 20, 2);
+        assert!(awaits_loss() && find_violation(&journal).is_some());
+        lost(&journal, 1, 30, 1);
+        assert!(!awaits_loss() && find_violation(&journal).is_some());
     }
 
     #[test]
