@@ -3,17 +3,14 @@
 //! **Invariant:** only [`RetryPolicy::retry_at`] decides whether a failure is final. If a retry that
 //! it has promised does not start, the run of the next slot reports that failure.
 
-use alloc::{format, vec::Vec};
+use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{JobSpec, LostRun, Mode, Schedule, SlotRequest, Start, slot::Tick};
+use super::{JobSpec, LostRun, Mode, Schedule, SlotRequest, Start, crontab_id, slot::Tick};
 use crate::{
     ElectionName, WallTime,
     work::{Deadline, FollowUp, Job, Run, RunReason, RunResult},
 };
-
-/// Follows the crontab's `--name`. It has the form of the ids of 0.1.11, which are not in force either.
-const PROVISIONAL_SUFFIX: &str = "/cron-new";
 
 /// Whether one run is retried if it does not succeed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -60,11 +57,6 @@ impl JobSpec {
     }
 }
 
-/// Whether this crontab has run the job, but has not declared it.
-pub(super) fn is_provisional(crontab: &ElectionName) -> bool {
-    crontab.as_str().ends_with(PROVISIONAL_SUFFIX)
-}
-
 /// What a new run needs to know about the job's earlier runs.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
@@ -98,8 +90,8 @@ impl History {
     /// another version has taken over. So only a declaration puts an unnamed job in force, and never a tick.
     fn crontab_after(&self, tick: &Tick) -> Option<ElectionName> {
         let app = tick.crontab.as_ref()?;
-        if tick.ends_at_removal && self.crontab.as_ref().is_none_or(is_provisional) {
-            return ElectionName::new(format!("{app}{PROVISIONAL_SUFFIX}")).ok();
+        if tick.ends_at_removal && self.crontab.as_ref().is_none_or(crontab_id::is_provisional) {
+            return crontab_id::provisional(app);
         }
         Some(app.clone())
     }

@@ -9,6 +9,7 @@
 //! **Invariant:** a success in either record is final, unless a person names the slot.
 
 mod calendar;
+mod crontab_id;
 mod describe;
 mod follow_up;
 mod lost_run;

@@ -185,7 +185,8 @@ impl<'a> Planner<'a> {
             Plan::Retry(..) if now >= tick.schedule.next(tick.at) => SkipReason::Superseded,
             _ if self.memory.is_before_schedule(self.request, self.record) => SkipReason::Done,
             Plan::New(..) | Plan::Retry(..)
-                if tick.ends_at_removal && self.record.and_then(Job::removed_at).is_some() =>
+                if tick.ends_at_removal
+                    && self.record.is_some_and(|job| job.is_left_to_other_version(tick.at)) =>
             {
                 SkipReason::Superseded
             }

@@ -34,7 +34,7 @@ pub struct FollowUp {
     pub crontab: Option<ElectionName>,
 }
 
-/// A change to what is expected of a job. It needs no tenure, and never decides whether the job runs.
+/// A change to what is expected of a job. It needs no tenure, and decides only for an unnamed entry whether it runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -162,7 +162,7 @@ impl Job {
         self.last_regular_run().is_none_or(|run| run.token <= token).then_some(at)
     }
 
-    /// The crontab that last scheduled the job: its `--name`. 0.1.9 to 0.1.11 added a hash of its path.
+    /// The crontab that last scheduled the job: its `--name`, perhaps with a suffix that `job/crontab_id.rs` explains.
     #[must_use]
     pub fn crontab(&self) -> Option<&ElectionName> {
         self.expectations.as_ref()?.crontab.as_ref()

@@ -93,6 +93,8 @@ const STORE_REGRESSION_SEEDS: &[(Store, u64)] = &[
 const JOB_REGRESSION_SEEDS: &[u64] = &[
     // A known limit: a replica whose clock was behind hid a lost tick from another scheduler.
     71_001_036,
+    // A replica that had missed a deploy and its rollback repeated the tick between them.
+    2_701_202_481,
     // After the store had lost its data, a tick put the job of a replaced version back in force.
     2_701_100_793,
     // A scheduler forgot its tick when its clock was set back.

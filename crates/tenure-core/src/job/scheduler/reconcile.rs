@@ -11,7 +11,7 @@ use core::time::Duration;
 use super::{CronJob, JobView};
 use crate::{
     ElectionName, WallTime,
-    job::{Schedule, follow_up::is_provisional},
+    job::{Schedule, crontab_id::is_provisional},
     work::{Deadline, FollowUp, Job, JobUpdate},
 };
 
@@ -59,26 +59,6 @@ impl CronJob {
 }
 
 impl Job {
-    /// Whether the crontab with this `--name` may retire the job: it has scheduled it, and nothing else has
-    /// run it since.
-    #[must_use]
-    pub fn belongs_to(&self, app: &ElectionName) -> bool {
-        let name = self.crontab().map(|id| {
-            id.as_str().strip_prefix(app.as_str()).is_some_and(|path| {
-                path.is_empty()
-                    || path.strip_prefix("/cron-").is_some_and(|hash| !hash.contains('/'))
-            })
-        });
-        name == Some(true) && !self.was_run_elsewhere()
-    }
-
-    /// Whether the version in force of the crontab with this `--name` has the job. A record with a path does not
-    /// show that, because 0.1.11 runs a job in any version.
-    #[must_use]
-    pub fn is_in_force(&self, app: &ElectionName) -> bool {
-        self.crontab() == Some(app) && self.removed_at().is_none()
-    }
-
     /// The update that marks the job as removed.
     pub(super) fn removal(&self, now: WallTime) -> JobUpdate {
         let token = self.last_run().map(|run| run.token).unwrap_or_default();
@@ -107,7 +87,8 @@ impl JobView {
             || (job.schedule().is_some_and(|known| known != schedule) && !job.is_overdue(now))
             || (self.is_paused && job.overdue_at().is_some_and(|at| Some(at) < deadline));
         // If something else ran the job last, this crontab claims it only by running its next tick.
-        let crontab = if job.was_run_elsewhere() { job.crontab() } else { crontab };
+        let keeps_id = job.was_run_elsewhere() || crontab.is_some_and(|app| job.is_in_force(app));
+        let crontab = if keeps_id { job.crontab() } else { crontab };
         // During a deploy, two crontabs may have the job. So that they do not keep taking it from
         // each other, a replica takes it from another crontab only when it loads its file.
         let is_adopted =

@@ -235,7 +235,10 @@ impl TickState {
         let is_late = wall >= self.start_deadline();
         self.state = State::Done;
         // The tick stays `Done` unless one of the cases below makes it wait or starts a process.
-        if self.job.is_unnamed && !self.is_taken && job.and_then(Job::removed_at).is_some() {
+        if self.job.is_unnamed
+            && !self.is_taken
+            && job.is_some_and(|job| job.is_left_to_other_version(self.at))
+        {
             return Some(Action::GiveUp(Cause::OtherVersion));
         }
         if machine.settled_by_runs(job).is_some() {

@@ -268,6 +268,24 @@ fn only_a_declaration_puts_an_unnamed_job_in_force() {
     assert!(store.job().is_in_force(&app));
 }
 
+/// Regression: a replica that had missed a deploy and its rollback repeated the tick between them.
+#[test]
+fn restored_job_takes_no_tick_that_another_version_has_taken() {
+    let unnamed = |date| spec(tick(date).slot.unwrap().unless_removed(true));
+    let (mut store, app) = (Store::after_thursday(), "shop".parse().unwrap());
+    store.replica_without_job(true, "17T15:00");
+    let crontab = Some(crontab_id::restored(&app, at(&day(18))));
+    let schedule = entry(WEEKDAYS).schedule.fingerprint;
+    store.update(Some(JobUpdate::Schedule { crontab, schedule, deadline: None }));
+    // Loading the file again must keep that.
+    let view = JobView { job: Some(store.job().clone()), ..JobView::default() };
+    assert_eq!(view.reconcile(&entry(WEEKDAYS), Some(&app), true, store.wall()), None);
+    assert!(store.job().is_in_force(&app) && store.job().belongs_to(&app));
+    assert_eq!(store.run(&unnamed(18), &day(18), OK), Err(SkipReason::Superseded));
+    assert!(store.run(&unnamed(21), &day(21), OK).is_ok());
+    assert_eq!(store.job().crontab(), Some(&app));
+}
+
 #[test]
 fn unnamed_entry_takes_no_tick_while_it_is_removed() {
     let unnamed = |date| spec(tick(date).slot.unwrap().unless_removed(true));

@@ -15,7 +15,10 @@ use core::time::Duration;
 use super::{Additions, Entry, Gate, Inheritance, Jobs, Request, Response, Step};
 use crate::{
     ElectionName, WallTime,
-    job::scheduler::{JobView, Past},
+    job::{
+        crontab_id,
+        scheduler::{JobView, Past},
+    },
     work::JobUpdate,
 };
 
@@ -158,7 +161,8 @@ impl Takeover {
             if let Some(job) = self.jobs.get(name) {
                 let schedule = entry.job.schedule.fingerprint;
                 let deadline = job.removed_at().and_then(|_| entry.job.next_deadline(job, wall));
-                let update = JobUpdate::Schedule { crontab: Some(app.clone()), schedule, deadline };
+                let crontab = Some(crontab_id::restored(app, past.done_until));
+                let update = JobUpdate::Schedule { crontab, schedule, deadline };
                 declaring.push_front(declaration(update));
                 continue;
             }
