@@ -96,7 +96,7 @@ const JOB_REGRESSION_SEEDS: &[u64] = &[
     // A replica that had missed a deploy and its rollback repeated the tick between them.
     2_701_202_481,
     // After the store had lost its data, a tick put the job of a replaced version back in force.
-    2_701_100_793,
+    2_701_100_793, 2_730_020_145,
     // A scheduler forgot its tick when its clock was set back.
     1_590_005_880,
     // An extra run moved the schedule's deadline, because its success was recorded late.

@@ -443,7 +443,10 @@ impl Simulation<'_> {
             machine.on_elected(token, Duration::from_nanos(TTL));
             matches!(drive(&mut machine, name, view, now), Decision::Start(_)).then_some(machine)
         };
-        let machine = decide(&mut as_read, !ignores_removal).and_then(|_| decide(view, false));
+        // A removal after the read comes too late to stop it.
+        let is_removed = view.job.as_ref().is_some_and(|job| job.removed_at().is_some());
+        let machine = decide(&mut as_read, !ignores_removal)
+            .and_then(|_| decide(view, !ignores_removal && !is_removed));
         let has_run = machine.is_some();
         if let Some(mut machine) = machine {
             drive(&mut machine.finish(RunResult::Succeeded.into(), wall), name, view, now);
