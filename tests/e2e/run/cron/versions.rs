@@ -106,7 +106,7 @@ fn rescheduled_entry_inherits_nothing_from_another_edited_entry() {
     site.wait_for_lines("daily", 1);
 }
 
-/// The retired job has the schedule of another new entry, and is still this one's predecessor.
+/// The entry changes both its program and its schedule, and another new entry has its old schedule.
 #[test]
 fn rescheduled_entry_repeats_no_tick() {
     let site = Site::new(None, "", "");
@@ -117,7 +117,8 @@ fn rescheduled_entry_repeats_no_tick() {
     site.write("crontab", &format!("CRON_TZ=UTC\n{daily} {LOG_TICK}\n"));
     let previous = site.start_with("a", NAME);
     poll_until("the declaration", || site.tenure("jobs").run().out.contains("shop/").then_some(()));
-    let entries = format!("{monthly} {LOG_TICK}\n{daily} true\n@every 2s echo >>later");
+    let entries =
+        format!("{monthly} printenv TENURE_SLOT >>ticks\n{daily} true\n@every 2s echo >>later");
     site.write("crontab", &format!("CRON_TZ=UTC\n{entries}\n"));
     let _next = site.start_with("b", NAME);
     site.wait_for_lines("ticks", 1);

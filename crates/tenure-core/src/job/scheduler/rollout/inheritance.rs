@@ -1,8 +1,8 @@
 //! Which ticks the previous version of a crontab has left to a new entry.
 //!
 //! Nothing says which job an edited entry was. So its *predecessors* are the retired jobs with the same
-//! schedule. If there is none, they are those with the same program, and those that resemble no new entry in
-//! either. It runs no tick up to the latest that they have taken.
+//! schedule. If there is none, they are all the others, except a job of another program for which a new entry
+//! has both the program and the schedule. It runs no tick up to the latest that they have taken.
 
 use alloc::{collections::BTreeSet, string::String, vec::Vec};
 use core::time::Duration;
@@ -17,22 +17,17 @@ use crate::{
 /// How far the hosts' clocks may differ. A tick that is further ahead was taken by a wrong clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
-/// The schedules and programs of the entries that a version adds.
-pub(super) struct Additions {
-    schedules: BTreeSet<u32>,
-    programs: BTreeSet<String>,
-}
+/// The program and the schedule of each entry that a version adds.
+pub(super) struct Additions(BTreeSet<(String, u32)>);
 
 impl Additions {
     pub(super) fn new<'a>(entries: impl Iterator<Item = &'a CronJob>) -> Self {
-        let (schedules, programs) =
-            entries.map(|it| (it.schedule.fingerprint, String::from(program(&it.name)))).unzip();
-        Self { schedules, programs }
+        Self(entries.map(|it| (program(&it.name).into(), it.schedule.fingerprint)).collect())
     }
 
-    fn resemble(&self, name: &ElectionName, job: &Job) -> bool {
-        self.programs.contains(program(name))
-            || job.schedule().is_some_and(|it| self.schedules.contains(&it))
+    /// Either alone proves little: many entries run `python`, and many are hourly.
+    fn have_successor(&self, name: &ElectionName, job: &Job) -> bool {
+        job.schedule().is_some_and(|it| self.0.contains(&(program(name).into(), it)))
     }
 }
 
@@ -63,7 +58,9 @@ impl Inheritance {
         for (name, job) in retired.filter(|(_, job)| !was_removed_before(job, since)) {
             if job.schedule() == Some(schedule.fingerprint) {
                 alike.push(job);
-            } else if program(name) == program(&entry.job.name) || !additions.resemble(name, job) {
+            } else if program(name) == program(&entry.job.name)
+                || !additions.have_successor(name, job)
+            {
                 others.push(job);
             }
         }
