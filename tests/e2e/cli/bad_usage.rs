@@ -276,7 +276,8 @@ fn node_of_another_cluster_is_rejected() {
     let journal = std::sync::Arc::default();
     let other = crate::support::process::Process::start("other", command, &log_path, &journal);
     let refusals = || {
-        let status = cluster.tenure_at(&leader.id, "cluster status --json").ok().json();
+        // The command fails while the cluster replaces its quorum leader, which the victim may have been.
+        let status = cluster.tenure_at(&leader.id, "cluster status --json").run().json();
         status["refused"]["wrong_cluster"].as_u64().unwrap_or(0)
     };
     cluster.journal.wait_until("refusal", |_| (refusals() > 0).then_some(()));

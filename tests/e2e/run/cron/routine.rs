@@ -115,7 +115,7 @@ fn routine_week(url: String, set_store_up: impl FnMut(bool)) {
         add_remove_and_rename_jobs(&site, &mut replicas);
         site.tenure("cron crontab --name shop --run report").ok();
         restart_agent(&site, &mut agent, &address);
-        paused_and_removed_jobs_outlast_their_deadline(&site, &replicas[0]);
+        paused_and_removed_jobs_outlast_their_deadline(&site, &replicas);
         site.tenure("resume mail").ok();
         rollback_restores_a_job_with_its_history(&site, &mut replicas);
     });
@@ -141,11 +141,13 @@ fn restart_agent(site: &Site, agent: &mut Process, address: &str) {
     *agent = site.start_agent(address);
 }
 
-fn paused_and_removed_jobs_outlast_their_deadline(site: &Site, replica: &Process) {
+fn paused_and_removed_jobs_outlast_their_deadline(site: &Site, replicas: &[Process]) {
     sleep(DEADLINE);
     let line = site.tenure("check --all").ok().out;
     assert!(line.contains("paused: mail") && line.contains("removed: added, old-name"), "{line}");
-    wait_for_log(replica, "removed job added");
+    // All replicas of the new version take over, and the first one removes the job.
+    let has_removed = |replica: &Process| replica.stderr().contains("removed job added");
+    poll_until("the removal", || replicas.iter().any(has_removed).then_some(()));
 }
 
 fn rollback_restores_a_job_with_its_history(site: &Site, replicas: &mut Vec<Process>) {
