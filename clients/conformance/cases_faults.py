@@ -1,11 +1,11 @@
 """Cases in which workers, nodes and what lies between them are killed or frozen."""
 
 import re
-import shutil
 import signal
 import time
 from itertools import pairwise
 
+import stores
 from fixture import LONG, SHORT, STEADY, Fixture, Port, case
 from processes import Process, Unsupported, Worker, expect, expect_safe, pause, until
 
@@ -253,25 +253,12 @@ def store_is_down(fixture: Fixture) -> None:
 
 @case(20, "tenure agent in front of Redis")
 def agent(fixture: Fixture) -> None:
-    expect(shutil.which("redis-server"), "redis-server is not installed")
-    number, ttl = fixture.reserve(), 5
-    options = (
-        "--bind",
-        "127.0.0.1",
-        "--port",
-        str(number),
-        "--save",
-        "",
-        "--dir",
-        str(fixture.home),
-    )
-    redis = fixture.run("redis", "redis-server", *options)
-    until("Redis is ready", lambda: "Ready to accept" in redis.out.read_text())
-    url = f"redis://127.0.0.1:{number}?longest={ttl}s"
-    one, other = (fixture.port(name, "agent", "--url", url).start() for name in ("one", "other"))
-    a = fixture.worker("a", one.ready(), ttl=ttl)
+    ttl = 5
+    store = stores.redis(fixture, ttl)
+    one, other = store.agent(fixture, "one"), store.agent(fixture, "other")
+    a = fixture.worker("a", one, ttl=ttl)
     token = a.wait_for("work").token
-    b = fixture.worker("b", other.ready(), ttl=ttl)
+    b = fixture.worker("b", other, ttl=ttl)
     keeps_its_token(fixture, a, b, b.wait_for("started").at + ttl)
     a.terminate()
     a.wait_for_exit()

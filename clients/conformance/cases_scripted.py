@@ -303,10 +303,12 @@ def no_lease_without_a_worker(fixture: Fixture) -> None:
     expect(a.errors(), "a did not log why")
 
 
-LOST_LOCK = "lock was lost before the work ended; another process may have held it meanwhile"
+LOST_LOCK = "lock was lost before the work ended"
 
 
-def lost_lock_warnings(fixture: Fixture, event: str, *flags: object) -> list[str]:
+def lost_lock_reports(
+    fixture: Fixture, event: str, *flags: object, code: int | None = None
+) -> list[str]:
     """Sends `event` to a running body, and creates the file `done` once any lease has run out."""
     port, may_send = Scripted(fixture, STEADY), threading.Event()
 
@@ -324,37 +326,40 @@ def lost_lock_warnings(fixture: Fixture, event: str, *flags: object) -> list[str
     may_send.set()
     pause(STEADY)
     (fixture.home / "done").touch()
-    until("a releases", lambda: port.count("DELETE") or a.code() is not None)
-    a.terminate()
-    a.wait_exit()
+    a.wait_for("over")
+    if "--try" not in flags:
+        until("a releases", lambda: port.count("DELETE"))
+        a.terminate()
+    a.wait_exit(code)
     return [line for line in a.errors().splitlines() if LOST_LOCK in line]
 
 
-def warns_once(fixture: Fixture, *flags: str) -> None:
-    warnings = lost_lock_warnings(fixture, "lost", "--until-file", fixture.home / "done", *flags)
-    expect(len(warnings) == 1, f"a logged {len(warnings)} warnings")
-    expect(ELECTION in warnings[0], "the warning does not name the election")
+def reports_once(fixture: Fixture, *flags: str, code: int | None = None) -> None:
+    until_file = ("--until-file", fixture.home / "done")
+    reports = lost_lock_reports(fixture, "lost", *until_file, *flags, code=code)
+    expect(len(reports) == 1, f"a reported the loss {len(reports)} times")
+    expect(ELECTION in reports[0], "the report does not name the election")
 
 
-@case(26, "a lock that was lost unnoticed is logged")
+@case(26, "a lock that was lost unnoticed is an error")
 def lost_lock(fixture: Fixture) -> None:
-    warns_once(fixture, "--try")
+    reports_once(fixture, "--try", code=1)
 
 
 @case(26, "a service that returns after an unnoticed loss is logged")
 def lost_service(fixture: Fixture) -> None:
-    warns_once(fixture)
+    reports_once(fixture)
 
 
 @case(26, "a loss that the body has seen is no lost lock")
 def seen_loss(fixture: Fixture) -> None:
-    expect(not lost_lock_warnings(fixture, "lost", "--try"), "a logged a warning")
+    expect(not lost_lock_reports(fixture, "lost", "--try"), "a reported a loss")
 
 
 @case(26, "an unnoticed handover is no lost lock")
 def unnoticed_handover(fixture: Fixture) -> None:
     flags = ("--try", "--until-file", fixture.home / "done")
-    expect(not lost_lock_warnings(fixture, "hand_over", *flags), "a logged a warning")
+    expect(not lost_lock_reports(fixture, "hand_over", *flags), "a reported a loss")
 
 
 def one_port_responds(fixture: Fixture) -> str:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 CLOCK_RESOLUTION = 0.001
 """The coarsest wall clock of the languages, in seconds."""
 
-_LINE = re.compile(r"(started|elected|work|over|left|skipped|child) (\d+) (\d{19})")
+_LINE = re.compile(r"(started|elected|work|over|left|skipped|cancelled|child) (\d+) (\d{19})")
 
 
 class Line(NamedTuple):

@@ -199,13 +199,14 @@ class Fixture:
     def node(self) -> Port:
         return self.nodes(1)[0]
 
-    def forward(self, target: int) -> Port:
+    def forward(self, target: int, *delay: str) -> Port:
         number = self.reserve()
-        args = (sys.executable, str(HERE / "proxy.py"), str(number), str(target))
+        args = (sys.executable, str(HERE / "proxy.py"), str(number), str(target), *delay)
         return Port(number, lambda: self.run("proxy", *args)).start()
 
-    def proxy(self, target: Port) -> Port:
-        return self.forward(target.number).ready()
+    def proxy(self, target: Port, *delay: str) -> Port:
+        """`delay` is a method and a file: responses to that method wait until the file exists."""
+        return self.forward(target.number, *delay).ready()
 
     def haproxy(self, nodes: Sequence[Port], mode: str, *rules: str) -> Port:
         """One address that spreads requests (mode http) or connections (mode tcp) round robin."""

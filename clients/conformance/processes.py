@@ -60,6 +60,8 @@ class Process:
         self.name = name
         self.freezes: list[float] = []
         self.killed: float | None = None
+        self.quit_signal: signal.Signals | None = None
+        """Lets it clean up before it is removed."""
         self.out, self._err = home / f"{name}.out", home / f"{name}.err"
         with self.out.open("wb") as out, self._err.open("wb") as err:
             self._child = subprocess.Popen(
@@ -130,6 +132,10 @@ class Process:
     def remove(self) -> None:
         if self.code() is None and self.killed is None:
             self.killed = time.time()
+        if self.quit_signal and self.code() is None:
+            self._send(self.quit_signal)
+            with contextlib.suppress(CaseFailed):
+                self.wait_exit()
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.pid, signal.SIGKILL)
         self._child.wait()

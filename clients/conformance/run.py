@@ -30,6 +30,8 @@ def _worker(directory: str, *args: str) -> tuple[str, ...]:
 
 # These run last, one at a time: side by side they overload two cores, and leases expire.
 CPU_BOUND_CASES = {14}
+# So do these with `--full`, which enforces their limits on times.
+TIMED_CASES = {29, 30, 31}
 
 MAX_RETRIED_CASES = 5
 """More failures than this are not caused by a stalled machine."""
@@ -138,7 +140,7 @@ def arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("languages", nargs="*", metavar="LANG", help=f"{', '.join(names)}; python includes asyncio")
     add("--case", type=int, action="append", metavar="N", help="only this case; can be repeated")
-    add("--full", action="store_true", help="freezes of 10 s, 20 times")
+    add("--full", action="store_true", help="long runs, and limits on times")
     add("--jobs", type=int, default=12, metavar="N", help="cases side by side (12)")
     options = parser.parse_args()
     if unknown := set(options.languages) - set(names):
@@ -171,8 +173,9 @@ def main() -> int:
         signal.signal(number, lambda *_: interrupted.set())
 
     results: dict[Attempt, Result] = {}
-    light = [case for case in cases if case.number not in CPU_BOUND_CASES]
-    heavy = [case for case in cases if case.number in CPU_BOUND_CASES]
+    alone = CPU_BOUND_CASES | TIMED_CASES if options.full else CPU_BOUND_CASES
+    light = [case for case in cases if case.number not in alone]
+    heavy = [case for case in cases if case.number in alone]
     for group, jobs in (light, options.jobs), (heavy, 1):
         attempts = [
             partial(run_case, case, language, options.program, options.full)
