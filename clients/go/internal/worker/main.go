@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/signal"
 	"syscall"
@@ -15,20 +16,22 @@ import (
 )
 
 var (
-	id        = flag.String("id", "", "the candidate's id")
-	ttl       = flag.Int("ttl-ms", 0, "the lease")
-	hang      = flag.Int("hang-ms", 0, "for how long it may hang")
-	step      = flag.Int("step-ms", 50, "the length of a step")
-	steps     = flag.Int("steps", 0, "return after so many steps")
-	rude      = flag.Bool("rude", false, "finish each step even when told to stop")
-	busy      = flag.Int("busy-ms", 0, "sleep uninterruptibly after the third step")
-	elections = flag.Int("elections", 0, "contend for so many elections at once")
-	kill      = flag.Bool("kill", false, "use the kernel's timer")
-	try       = flag.Bool("try", false, "do not wait")
-	callers   = flag.Int("callers", 0, "wait for the lock in so many goroutines")
-	wait      = flag.Int("wait-ms", 0, "how long one attempt waits")
-	slot      = flag.String("slot", "", "run once for this slot")
-	untilFile = flag.String("until-file", "", "only wait for this file")
+	id         = flag.String("id", "", "the candidate's id")
+	ttl        = flag.Int("ttl-ms", 0, "the lease")
+	hang       = flag.Int("hang-ms", 0, "for how long it may hang")
+	step       = flag.Int("step-ms", 50, "the length of a step")
+	steps      = flag.Int("steps", 0, "return after so many steps")
+	rude       = flag.Bool("rude", false, "finish each step even when told to stop")
+	busy       = flag.Int("busy-ms", 0, "sleep uninterruptibly after the third step")
+	elections  = flag.Int("elections", 0, "contend for so many elections at once")
+	kill       = flag.Bool("kill", false, "use the kernel's timer")
+	try        = flag.Bool("try", false, "do not wait")
+	callers    = flag.Int("callers", 0, "wait for the lock in so many goroutines")
+	wait       = flag.Int("wait-ms", 0, "how long one attempt waits")
+	slot       = flag.String("slot", "", "run once for this slot")
+	untilFile  = flag.String("until-file", "", "only wait for this file")
+	impatient  = flag.Int("impatient-ms", 0, "for so long, take the lock under random deadlines")
+	cancelFile = flag.String("cancel-file", "", "cancel the call when this file appears")
 )
 
 func ms(n int) time.Duration { return time.Duration(n) * time.Millisecond }
@@ -39,14 +42,22 @@ func emit(event string, token uint64, at time.Time) {
 	}
 }
 
+func awaitFile(path string) {
+	for _, err := os.Stat(path); err != nil; _, err = os.Stat(path) {
+		time.Sleep(ms(10))
+	}
+}
+
 func body(ctx context.Context, l *tenure.Leadership) error {
 	emit("elected", l.Token, time.Now())
 	defer func() { emit("over", l.Token, time.Now()) }()
-	for *untilFile != "" {
-		if _, err := os.Stat(*untilFile); err == nil {
-			return nil
-		}
-		time.Sleep(ms(*step))
+	if *untilFile != "" {
+		awaitFile(*untilFile)
+		return nil
+	}
+	if *impatient > 0 {
+		time.Sleep(ms(10))
+		return nil
 	}
 	cancelled := ctx.Done()
 	if *rude {
@@ -72,6 +83,43 @@ func body(ctx context.Context, l *tenure.Leadership) error {
 	}
 }
 
+// tryWithDeadlines takes the lock again and again. Three calls of four wait for it.
+func tryWithDeadlines(ctx context.Context, election string, options []tenure.Option) error {
+	end := time.Now().Add(ms(*impatient))
+	for n := 1; ctx.Err() == nil && time.Now().Before(end); n++ {
+		wait := 10 * time.Second
+		if n%4 == 0 {
+			wait = 0
+		}
+		callCtx, cancel := context.WithTimeout(ctx, rand.N(ms(200)))
+		err := tenure.Try(callCtx, election, body, append(options, tenure.WithWait(wait))...)
+		cancelled := callCtx.Err()
+		cancel()
+		if errors.Is(err, tenure.ErrSkipped) {
+			time.Sleep(ms(20))
+		} else if err != cancelled && err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tryUntilCancelled outlives a cancelled call, so that the process's death frees nothing.
+func tryUntilCancelled(ctx context.Context, call func(context.Context) error) error {
+	callCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		awaitFile(*cancelFile)
+		cancel()
+	}()
+	err := call(callCtx)
+	if errors.Is(err, context.Canceled) {
+		emit("cancelled", 0, time.Now())
+		<-ctx.Done()
+	}
+	return err
+}
+
 func campaign(ctx context.Context, election string) error {
 	options := []tenure.Option{tenure.WithWait(ms(*wait))}
 	if *id != "" {
@@ -86,13 +134,22 @@ func campaign(ctx context.Context, election string) error {
 	if *kill {
 		options = append(options, tenure.WithKill())
 	}
-	switch {
-	case *slot != "":
-		return tenure.Once(ctx, election, *slot, body, options...)
-	case *try:
-		return tenure.Try(ctx, election, body, options...)
+	call := func(ctx context.Context) error {
+		switch {
+		case *slot != "":
+			return tenure.Once(ctx, election, *slot, body, options...)
+		case *try:
+			return tenure.Try(ctx, election, body, options...)
+		}
+		return tenure.Lead(ctx, election, body, options...)
 	}
-	return tenure.Lead(ctx, election, body, options...)
+	switch {
+	case *impatient > 0:
+		return tryWithDeadlines(ctx, election, options)
+	case *cancelFile != "":
+		return tryUntilCancelled(ctx, call)
+	}
+	return call(ctx)
 }
 
 func main() {

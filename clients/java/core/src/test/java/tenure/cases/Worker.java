@@ -13,6 +13,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import tenure.Campaign;
 import tenure.Leadership;
@@ -91,6 +92,55 @@ public final class Worker {
     }
 
     private void runOne(String election) throws InterruptedException {
+        if (flags.containsKey("--impatient-ms")) {
+            tryWithDeadlines(election);
+        } else if (flags.containsKey("--cancel-file")) {
+            callUntilCancelled(election);
+        } else {
+            call(election);
+        }
+    }
+
+    /** Takes the lock again and again. Three calls of four wait for it. */
+    private void tryWithDeadlines(String election) {
+        Instant end = Instant.now().plusMillis(number("--impatient-ms", 0));
+        for (int n = 1; Instant.now().isBefore(end) && !terminated.isDone(); n++) {
+            var options = options().patience(Duration.ofSeconds(n % 4 == 0 ? 0 : 10));
+            var deadline = new CompletableFuture<Void>();
+            var interrupt = deadline.thenRun(Thread.currentThread()::interrupt);
+            deadline.completeOnTimeout(null, ThreadLocalRandom.current().nextLong(200), TimeUnit.MILLISECONDS);
+            try (var campaign = Tenure.campaign(election, options)) {
+                if (campaign.tryLead(this::body) == Outcome.SKIPPED) {
+                    sleepRudely(20);
+                }
+            } catch (InterruptedException _) {
+                continue;
+            } finally {
+                // No interrupt may be left for the next call.
+                if (!deadline.cancel(false)) {
+                    interrupt.join();
+                }
+                Thread.interrupted();
+            }
+        }
+    }
+
+    /** Outlives a cancelled call, so that the process's death frees nothing. */
+    private void callUntilCancelled(String election) {
+        Thread caller = Thread.currentThread();
+        Thread.ofPlatform().daemon().start(() -> {
+            awaitFile("--cancel-file");
+            caller.interrupt();
+        });
+        try {
+            call(election);
+        } catch (InterruptedException _) {
+            say("cancelled", 0, Instant.now());
+            terminated.join();
+        }
+    }
+
+    private void call(String election) throws InterruptedException {
         try (var campaign = campaign(election)) {
             if (terminated.isDone()) {
                 return;
@@ -123,12 +173,16 @@ public final class Worker {
         }
     }
 
-    private Campaign campaign(String election) {
+    private Options options() {
         var options = Options.defaults()
                 .ttl(Duration.ofMillis(number("--ttl-ms", 5_000)))
                 .patience(Duration.ofMillis(number("--wait-ms", 0)))
                 .hang(Duration.ofMillis(number("--hang-ms", 30_000)));
-        var campaign = Tenure.campaign(election, flags.containsKey("--id") ? options.id(flags.get("--id")) : options);
+        return flags.containsKey("--id") ? options.id(flags.get("--id")) : options;
+    }
+
+    private Campaign campaign(String election) {
+        var campaign = Tenure.campaign(election, options());
         campaigns.add(campaign);
         return campaign;
     }
@@ -137,9 +191,11 @@ public final class Worker {
         say("elected", leadership.token(), Instant.now());
         try {
             if (flags.containsKey("--until-file")) {
-                while (!Files.exists(Path.of(flags.get("--until-file")))) {
-                    sleepRudely(50);
-                }
+                awaitFile("--until-file");
+                return;
+            }
+            if (flags.containsKey("--impatient-ms")) {
+                sleepRudely(10);
                 return;
             }
             for (long step = 1; step <= number("--steps", Long.MAX_VALUE); step++) {
@@ -162,6 +218,12 @@ public final class Worker {
             }
         } finally {
             say("over", leadership.token(), Instant.now());
+        }
+    }
+
+    private void awaitFile(String flag) {
+        while (!Files.exists(Path.of(flags.get(flag)))) {
+            sleepRudely(10);
         }
     }
 
