@@ -7,7 +7,7 @@ from itertools import pairwise
 import stores
 from cases_jobs import last_result
 from fixture import LONG, Fixture, Port, case
-from processes import TIMEOUT, Worker, expect, until
+from processes import TIMEOUT, Worker, expect, pause, until
 
 LONG_WAIT = ("--wait-ms", round(LONG * 1000))
 WAIT_ENDED = "the wait ended before the store answered"
@@ -21,17 +21,24 @@ def note_delay(fixture: Fixture, what: str, seconds: float, limit: float) -> Non
 
 
 def impatient_callers(fixture: Fixture, *ports: Port) -> None:
-    """One promise that nobody reads keeps the lock until the case has timed out."""
+    """A promise that nobody reads keeps the lock until the patient caller at the end times out.
+
+    On a busy machine, every impatient caller may be cancelled before its turn begins.
+    """
     duration = 30 if fixture.full else 5
     flags = ("--callers", 10, "--impatient-ms", round((duration + 2 * TIMEOUT) * 1000))
     workers = [
         fixture.worker(name, port, *flags, ttl=LONG) for name, port in zip("ab", ports, strict=True)
     ]
     begin = max(worker.wait_for("started").at for worker in workers)
-    end = max(worker.wait_for("elected", after=begin + duration).at for worker in workers)
-    lines = [line for worker in workers for line in worker.lines(after=begin) if line.at <= end]
-    lines.sort(key=lambda line: line.at)
-    idle = max(later.at - line.at for line, later in pairwise(lines) if line.event != "elected")
+    end = begin + duration
+    pause(end - time.time())
+    fixture.worker("c", ports[0], "--try", *LONG_WAIT, "--steps", 1, ttl=LONG).wait_for("elected")
+    for worker in workers:
+        expect(worker.code() is None, f"{worker.name} ended with {worker.code()}")
+    lines = [line for worker in workers for line in worker.lines(after=begin) if line.at < end]
+    times = sorted([(begin, "over"), *((line.at, line.event) for line in lines), (end, "end")])
+    idle = max(later - at for (at, event), (later, _) in pairwise(times) if event != "elected")
     fixture.notes.append(f"{sum(line.event == 'elected' for line in lines)} turns")
     note_delay(fixture, "longest idle time", idle, MAX_IDLE)
 

@@ -26,9 +26,12 @@ def redis(fixture: Fixture, max_ttl: float) -> Store:
     server = fixture.run("redis", "redis-server", *options, "--dir", str(fixture.home))
     until("Redis is ready", lambda: "Ready to accept" in server.out.read_text())
     url = f"redis://127.0.0.1:{number}?longest="
-    # The first use starts a grace period of `longest=`, so it declares a short one.
+    # The first use starts a grace period of `longest=`. So it declares a short one, and is then
+    # backdated, because a later and higher value would prolong it.
     first_use = ("lock", "first", "--url", f"{url}2s", "--ttl", "2s", "--wait", "30s", "--", "true")
     fixture.run("first", fixture.program, *first_use).wait_exit(0)
+    backdate = ("HINCRBY", "{tenure}:server", "since", str(-round(max_ttl * 1e6)))
+    fixture.run("backdate", "redis-cli", "-e", "-p", str(number), *backdate).wait_exit(0)
     return Store(f"{url}{max_ttl:.0f}s", server)
 
 
