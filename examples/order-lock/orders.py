@@ -40,10 +40,13 @@ def post_item(order_id: int) -> tuple[str, int]:
     name = f"orders/{order_id}"
     try:
         with tenure.campaign(name).leadership(wait=10) as lock:
-            return f"total {add_item(order_id, name, lock.token)}\n", 200
+            total = add_item(order_id, name, lock.token)
+    except tenure.LockLost:
+        pass  # The fence has accepted the write, so it counts. A retry would add the item twice.
     except tenure.NotElected, tenure.Unavailable:
         return "the lock is busy or unavailable; try again\n", 503
     except psycopg.Error as error:
         if error.sqlstate != "TF001":
             raise
         return "the lock was lost; try again\n", 503
+    return f"total {total}\n", 200

@@ -6,6 +6,7 @@ import ctypes
 import logging
 import os
 import queue
+import re
 import subprocess
 import threading
 import time
@@ -260,8 +261,8 @@ def test_a_body_that_stalls_past_its_lease_runs_once(
 
 
 @pytest.mark.parametrize("in_task", [False, True], ids=["thread", "task"])
-def test_a_block_that_stalls_but_keeps_its_lock_is_not_warned(
-    node: tenure.LocalNode, election: str, in_task: bool, caplog: pytest.LogCaptureFixture
+def test_a_block_that_stalls_but_keeps_its_lock_succeeds(
+    node: tenure.LocalNode, election: str, in_task: bool
 ) -> None:
     async def main() -> None:
         async with campaign.aleadership():
@@ -273,7 +274,6 @@ def test_a_block_that_stalls_but_keeps_its_lock_is_not_warned(
     else:
         with campaign.leadership():
             hold_the_gil(2.1)
-    assert "lock was lost" not in caplog.text
 
 
 def test_a_body_that_returns_after_a_loss_runs_again(caplog: pytest.LogCaptureFixture) -> None:
@@ -288,12 +288,14 @@ def test_a_body_that_returns_after_a_loss_runs_again(caplog: pytest.LogCaptureFi
     assert caplog.messages == [LOST_LOCK]
 
 
-@pytest.mark.parametrize("in_task", [False, True], ids=["thread", "task"])
-@pytest.mark.parametrize("event", ["nothing", "handover", "close", "seen loss", "loss"])
-def test_a_block_warns_only_of_a_loss_that_it_has_not_seen(
-    caplog: pytest.LogCaptureFixture, event: str, in_task: bool
+@pytest.mark.parametrize("call", ["leadership", "aleadership", "try_lead", "atry_lead"])
+@pytest.mark.parametrize(
+    "event", ["nothing", "handover", "close", "seen loss", "loss", "loss and error"]
+)
+def test_work_fails_only_for_a_loss_that_it_has_not_seen(
+    caplog: pytest.LogCaptureFixture, event: str, call: str
 ) -> None:
-    def block(leadership: Leadership) -> None:
+    def work(leadership: Leadership) -> None:
         if event == "handover":
             store.hand_over("jobs")
             until("the stop", leadership._stop_reason)
@@ -304,19 +306,32 @@ def test_a_block_warns_only_of_a_loss_that_it_has_not_seen(
             until("the loss", lambda: "remaining=0.000" in repr(leadership))
         if event == "seen loss":
             assert not leadership.check()
+        if event == "loss and error":
+            raise ZeroDivisionError
+
+    async def async_work(leadership: Leadership) -> None:
+        work(leadership)
 
     async def main() -> None:
         async with campaign.aleadership() as leadership:
-            block(leadership)
+            work(leadership)
 
     store = Store()
     campaign = tenure.campaign("jobs", at=store, ttl=LONG_TTL)
-    if in_task:
-        asyncio.run(main())
-    else:
-        with campaign.leadership() as leadership:
-            block(leadership)
-    assert caplog.messages == [LOST_LOCK] * (event == "loss")
+    with contextlib.ExitStack() as expected:
+        if event == "loss":
+            expected.enter_context(pytest.raises(tenure.LockLost, match=re.escape(LOST_LOCK)))
+        elif event == "loss and error":
+            expected.enter_context(pytest.raises(ZeroDivisionError))
+        if call == "leadership":
+            with campaign.leadership() as leadership:
+                work(leadership)
+        elif call == "try_lead":
+            campaign.try_lead(work)
+        else:
+            asyncio.run(main() if call == "aleadership" else campaign.atry_lead(async_work))
+    assert caplog.messages.count(LOST_LOCK) == (event == "loss and error")
+    assert tenure.leader("jobs", at=store) is None
 
 
 def test_a_thread_that_waits_for_its_own_lock_is_warned(caplog: pytest.LogCaptureFixture) -> None:

@@ -268,7 +268,7 @@ def test_a_waiter_for_its_id_sends_no_check_or_release(harness: Harness, how: st
 def test_a_waiter_for_its_id_is_cancelled_without_waiting_for_a_grant(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("tenure._candidacy.PENDING_PUT_TIMEOUT", 3600)
+    monkeypatch.setattr("tenure._candidacy.PENDING_REQUEST_TIMEOUT", 3600)
 
     async def take() -> None:
         async with tenure.campaign("jobs", at=url).aleadership():

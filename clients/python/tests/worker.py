@@ -6,6 +6,7 @@ import contextlib
 import ctypes
 import itertools
 import os
+import random
 import selectors
 import signal
 import sys
@@ -24,6 +25,7 @@ parser.add_argument("--try", dest="tries", action="store_true")
 parser.add_argument("--id")
 parser.add_argument("--slot")
 parser.add_argument("--until-file")
+parser.add_argument("--cancel-file")
 numbers = {
     "ttl-ms": 5000,
     "hang-ms": 30000,
@@ -33,6 +35,7 @@ numbers = {
     "elections": 0,
     "callers": 1,
     "wait-ms": 0,
+    "impatient-ms": 0,
 }
 for name, default in numbers.items():
     parser.add_argument(f"--{name}", type=int, default=default)
@@ -109,6 +112,73 @@ async def async_body(leadership: tenure.Leadership) -> None:
         emit("over", leadership.token)
 
 
+def impatient_calls() -> Iterator[tuple[float, bool]]:
+    """The deadline of each call, and whether it waits for the lock."""
+    end = time.monotonic() + options.impatient_ms / 1000
+    while time.monotonic() < end:
+        yield random.uniform(0, 0.2), random.random() < 0.75
+
+
+def impatient_thread(campaign: tenure.Campaign) -> None:
+    for deadline, waits in impatient_calls():
+        try:
+            with campaign.leadership(deadline if waits else 0) as leadership:
+                emit("elected", leadership.token)
+                time.sleep(0.01)
+                emit("over", leadership.token)
+        except tenure.NotElected:
+            time.sleep(0 if waits else 0.02)
+        except tenure.Unavailable as error:  # On a busy machine, the deadline can come first.
+            if "the wait ended" not in str(error):
+                raise
+
+
+async def impatient_task(campaign: tenure.Campaign) -> None:
+    for deadline, waits in impatient_calls():
+        try:
+            async with asyncio.timeout(deadline), campaign.aleadership(10 * waits) as leadership:
+                emit("elected", leadership.token)
+                try:
+                    await asyncio.sleep(0.01)
+                finally:
+                    emit("over", leadership.token)
+        except tenure.NotElected:
+            await asyncio.sleep(0.02)
+        except TimeoutError:
+            pass
+
+
+def interrupt_on_cancel_file() -> None:
+    def watch() -> None:
+        while not os.path.exists(options.cancel_file):
+            time.sleep(0.01)
+        signal.pthread_kill(main_thread, signal.SIGINT)
+
+    main_thread = threading.get_ident()
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    threading.Thread(target=watch, daemon=True).start()
+
+
+def until_cancelled(campaign: tenure.Campaign) -> None:
+    async def attempt() -> None:
+        async with campaign:
+            await campaign.atry_lead(async_body, slot=options.slot, wait=WAIT)
+
+    terminated: list[int] = []
+    signal.signal(signal.SIGTERM, lambda number, _: terminated.append(number))
+    emit("started")
+    interrupt_on_cancel_file()
+    try:
+        if options.asyncio:
+            asyncio.run(attempt())  # It turns SIGINT into the cancellation of its task.
+        else:
+            campaign.try_lead(body, slot=options.slot, wait=WAIT)
+    except KeyboardInterrupt:
+        emit("cancelled")
+    while not terminated:
+        time.sleep(0.05)
+
+
 def in_threads(campaigns: list[tenure.Campaign]) -> None:
     def stop(*_: object) -> None:
         for campaign in campaigns:
@@ -116,7 +186,9 @@ def in_threads(campaigns: list[tenure.Campaign]) -> None:
 
     def lead(campaign: tenure.Campaign) -> None:
         try:
-            if not ONCE:
+            if options.impatient_ms:
+                impatient_thread(campaign)
+            elif not ONCE:
                 campaign.lead(body)
             elif not campaign.try_lead(body, slot=options.slot, wait=WAIT):
                 emit("skipped")
@@ -140,7 +212,9 @@ def in_threads(campaigns: list[tenure.Campaign]) -> None:
 async def in_tasks(campaigns: list[tenure.Campaign]) -> None:
     async def lead(campaign: tenure.Campaign) -> None:
         async with campaign:
-            if not ONCE:
+            if options.impatient_ms:
+                await impatient_task(campaign)
+            elif not ONCE:
                 await campaign.lead(async_body)
             elif not await campaign.try_lead(async_body, slot=options.slot, wait=WAIT):
                 emit("skipped")
@@ -164,7 +238,9 @@ def main() -> None:
         )
         for name in names * options.callers
     ]
-    if options.asyncio:
+    if options.cancel_file:
+        until_cancelled(campaigns[0])
+    elif options.asyncio:
         # With epoll, a forked child that closes asyncio's loop makes its parent's loop deaf.
         loop = asyncio.SelectorEventLoop(selectors.PollSelector() if options.fork else None)
         with contextlib.closing(loop):

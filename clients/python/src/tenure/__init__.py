@@ -5,7 +5,7 @@ A body is told to stop before its lease ends, and leadership is released only af
 
 from . import testing
 from ._campaign import Attempt, Campaign
-from ._errors import Error, NotElected, Refused, Unavailable
+from ._errors import Error, LockLost, NotElected, Refused, Unavailable
 from ._leadership import Leadership
 from ._local import LocalNode
 from ._observe import Leader, aleader, aobserve, leader, observe
@@ -19,6 +19,7 @@ __all__ = [
     "Leader",
     "Leadership",
     "LocalNode",
+    "LockLost",
     "NotElected",
     "Ports",
     "Refused",

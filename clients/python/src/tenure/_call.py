@@ -104,7 +104,13 @@ class Call:
         self.finished = completed and not ending
         self.report()
         was_stopped = self._started and not self.finished and not runner.is_inherited()
-        if was_stopped and not runner.warn_if_lost(self._leadership):
+        if was_stopped and (loss := runner.unseen_loss(self._leadership)):
+            if runner.config.single_attempt and not runner.config.is_tick and self.error is None:
+                self.error = loss
+                self.report()
+            else:
+                log.warning("%s", loss)
+        elif was_stopped:
             reason = lease.reason or "time_short"
             level = logging.INFO if reason in ("application", "hand_over") else logging.WARNING
             log.log(level, "the body for %s was stopped: %s", runner.config.election, reason)

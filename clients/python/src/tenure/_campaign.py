@@ -171,8 +171,12 @@ class Campaign:
         """Calls `body` once, if this process is elected within `wait` seconds.
 
         With `slot`, only if nobody has taken that slot or a later one; slots are ordered bytewise,
-        as ISO dates are, and v1.10 after v1.9 raises `Refused`. Raises `Unavailable` if all ports
-        fail for `timeout` more seconds.
+        as ISO dates are, and v1.10 after v1.9 raises `Refused`.
+
+        In an outage it raises `Unavailable`: within a second after a `wait` above 0, and otherwise
+        once all ports have failed for `timeout` seconds. A request that may have taken the slot is
+        read to its end, and retried for `timeout` beyond the wait. Raises `LockLost` if the body
+        returns after its lock was lost, and has not seen a stop.
         """
         if self._needs_task(body, "atry_lead"):
             return self.atry_lead(body, slot=slot, timeout=timeout, wait=wait)
@@ -193,17 +197,18 @@ class Campaign:
     def leadership(self, wait: float | None = None) -> Iterator[Leadership]:
         """Waits for the election, and releases at the end of the block, which runs only once.
 
-        Raises `NotElected` after `wait` seconds, or if the campaign is closed first. A block that
-        loses its lock is not interrupted; unless it has seen that, its end logs a warning.
+        Raises `NotElected` after `wait` seconds, or if the campaign is closed first. In an outage
+        it raises `Unavailable`, within a second after a `wait` above 0. A block that loses its lock
+        is not interrupted; unless it has seen a stop or raises itself, its end raises `LockLost`.
         """
         runner = self._runner(wait)
         with self._running(runner):
             leadership = _elected(runner, runner.next())
-            try:
-                yield leadership
-            finally:
-                runner.notifier.wait(lambda: runner.is_decided(leadership), _RENEWAL_WAIT)
-                runner.warn_if_lost(leadership)
+            with _reporting_loss(runner, leadership):
+                try:
+                    yield leadership
+                finally:
+                    runner.notifier.wait(lambda: runner.is_decided(leadership), _RENEWAL_WAIT)
 
     @contextlib.asynccontextmanager
     async def aleadership(self, wait: float | None = None) -> AsyncIterator[Leadership]:
@@ -212,12 +217,12 @@ class Campaign:
         try:
             self._start(runner)
             leadership = _elected(runner, await runner.anext())
-            try:
-                yield leadership
-            finally:
-                wait_async = runner.notifier.wait_async
-                await wait_async(lambda: runner.is_decided(leadership), _RENEWAL_WAIT)
-                runner.warn_if_lost(leadership)
+            with _reporting_loss(runner, leadership):
+                try:
+                    yield leadership
+                finally:
+                    wait_async = runner.notifier.wait_async
+                    await wait_async(lambda: runner.is_decided(leadership), _RENEWAL_WAIT)
         finally:
             await self._finish(runner)
 
@@ -316,7 +321,9 @@ class Campaign:
             return Runner(dataclasses.replace(config, queues=True), resolve_ports(self._at))
         if not 0 <= wait < math.inf:
             raise ValueError(f"wait is {wait}; give 0 or more seconds")
-        config = dataclasses.replace(config, wait_until=clock() + wait, **options)
+        config = dataclasses.replace(
+            config, wait_until=clock() + wait, has_wait=wait > 0, **options
+        )
         return Runner(config, resolve_ports(self._at), timeout)
 
     def _start(self, runner: Runner) -> None:
@@ -442,8 +449,22 @@ def _close_at_exit() -> None:
 
 def _elected(runner: Runner, leadership: Leadership | None) -> Leadership:
     if leadership is None:
-        raise NotElected(f"not elected in {runner.config.election}: timed out, or closed")
+        why = runner.refusal or "the campaign was closed"
+        raise NotElected(f"not elected in {runner.config.election}: {why}")
     return leadership
+
+
+@contextlib.contextmanager
+def _reporting_loss(runner: Runner, leadership: Leadership) -> Iterator[None]:
+    """Raises for a loss that the block has not seen, or logs it if the block has raised itself."""
+    try:
+        yield
+    except BaseException:
+        if loss := runner.unseen_loss(leadership):
+            log.warning("%s", loss)
+        raise
+    if loss := runner.unseen_loss(leadership):
+        raise loss
 
 
 def _is_async(body: Callable[..., Any]) -> bool:

@@ -24,8 +24,11 @@ STORE_TIMEOUT = 5.0
 SHORT_STORE_TIMEOUT = 1.5
 # A port may also wait 2 s for the id to become free, and 5 s to record a slot.
 PUT_TIMEOUT_SLACK = 7.0
-# How long a caller that leaves waits for the response to its PUT.
-PENDING_PUT_TIMEOUT = 1.0
+# How long before a call's deadline a port gives up on its store, so that its error arrives in time.
+RESPONSE_MARGIN = 0.15
+MIN_TIMEOUT = 0.05
+# How long a caller that leaves waits for the response to its PUT or check.
+PENDING_REQUEST_TIMEOUT = 1.0
 # How often a port sends `waits`.
 KEEPALIVE_INTERVAL = 15.0
 # Consecutive checks that may time out at the only port: two leases for a leader.
@@ -55,6 +58,8 @@ class Config:
     queues: bool = False
     #: For a single attempt: when it stops waiting for its turn, by `clock`.
     wait_until: float | None = None
+    #: Whether that wait is above zero.
+    has_wait: bool = False
     slot: str | None = None
     #: Whether the attempt is a run of a job, whose result appears in `tenure jobs`.
     is_job: bool = False
@@ -64,6 +69,16 @@ class Config:
     @property
     def single_attempt(self) -> bool:
         return self.wait_until is not None
+
+    @property
+    def runs_once(self) -> bool:
+        """Whether this is a lock or a job."""
+        return self.single_attempt or self.queues
+
+    @property
+    def is_tick(self) -> bool:
+        """Whether a scheduler plug-in makes the attempt."""
+        return self.next_run is not None
 
     def deadline(self, next_run: float | None) -> dict[str, Any]:
         """The parameters that say when the job is overdue."""
@@ -79,7 +94,10 @@ class Config:
 class Candidacy:
     """The state of one tenure as ports report it. Runs on the I/O thread."""
 
-    def __init__(self, config: Config, selector: PortSelector, changed: Callable[[], None]) -> None:
+    def __init__(
+        self, config: Config, selector: PortSelector, changed: Callable[[], None], respond_by: float
+    ) -> None:
+        """The port and its store get until `respond_by`, apart from any wait for a holder."""
         self.token: int | None = None
         self.deadline = 0.0
         self.ttl = self._hang = config.ttl
@@ -90,11 +108,16 @@ class Candidacy:
         self._config = config
         self._selector = selector
         self._changed = changed
+        self._respond_by = respond_by
         self._path = candidate_path(config.election, config.id)
         self._port: Port | None = None
         self._port_id: object = None
         self._features: list[Any] = []
-        self._put_pending = self._connected = self._leaving = self._check_now = False
+        self._connected = self._leaving = self._check_now = False
+        # Whether a request is pending whose response may promise time.
+        self._grant_pending = self._check_pending = False
+        # Whether the port may have promised time. A closed connection does not end a promise.
+        self._may_have_promise = False
         self._resume_key: str | None = None
         # After a loss the port contends again, and may win a token that this candidacy never uses.
         self._latest_token: int | None = None
@@ -118,23 +141,38 @@ class Candidacy:
     def is_active(self) -> bool:
         return not (self.lost or self.hand_over or self.failure or self.is_stranded)
 
-    async def leave(self, result: dict[str, str]) -> None:
-        """Releases, once no body runs or will run."""
+    async def leave(self, result: dict[str, str], in_background: bool = False) -> None:
+        """Releases, once no body runs or will run.
+
+        In the background nobody waits for that, so it can outwait a slow or frozen port.
+        """
 
         def is_settled() -> bool:
-            can_resume = self._resume_key and not self.lost and clock() < self.deadline
-            return self._connected or not (self._put_pending or can_resume)
+            can_resume = self._resume_key and not (self.lost or self._leaving)
+            return self._connected or not (
+                self._grant_pending or (can_resume and clock() < self.deadline)
+            )
 
+        # Each of these requests has a timeout of its own.
+        pending_timeout = None if in_background else PENDING_REQUEST_TIMEOUT
+        self._leaving = in_background
+        # A pending PUT may bring a grant, and only a port that holds the tenure can release it.
+        if not await self._notifier.wait_async(is_settled, pending_timeout) and self.token is None:
+            submit(self.leave(result, in_background=True))
+            return
+        self._leaving = True
         failure = None
         try:
-            # A pending PUT may bring a grant, and only a port that holds the tenure can release it.
-            await self._notifier.wait_async(is_settled, PENDING_PUT_TIMEOUT)
-            self._leaving = True
+            if self._config.runs_once:
+                # A check that the DELETE overtakes would promise time to the id's next caller.
+                await self._notifier.wait_async(lambda: not self._check_pending, pending_timeout)
             if not self._connected:
                 await cancel_all(self._task)
-            if self._port and (self._connected or self._latest_token is not None):
-                with timeout_after(min(self._request_timeout, 2.0), self._port):
-                    await self._delete(self._port, result)
+            must_delete = self._connected and self._may_have_promise
+            if self._port and (must_delete or self._latest_token is not None):
+                timeout = self.ttl if in_background else min(self._request_timeout, 2.0)
+                with timeout_after(timeout, self._port):
+                    await self._delete(self._port, result, timeout if in_background else 0.1)
                 # The stream ends once the store has the release. Without that wait, our next PUT at
                 # another port could find our own id still in use.
                 if self._port_id:
@@ -145,7 +183,8 @@ class Candidacy:
             await cancel_all(self._task)
         if self._config.is_service:
             result = {}  # A retry may reach another port, which would record a job.
-        is_held = not self.lost and clock() < self.deadline
+        has_unread_promise = self._config.runs_once and self._may_have_promise and not self.deadline
+        is_held = not self.lost and (clock() < self.deadline or has_unread_promise)
         if failure and self.token is not None and (is_held or result):
             await self._retry_release(failure, self._release_query(result))
 
@@ -171,7 +210,7 @@ class Candidacy:
     def _request_timeout(self) -> float:
         return max(self.ttl / 4, 1.0)
 
-    async def _delete(self, port: Port, result: dict[str, str]) -> None:
+    async def _delete(self, port: Port, result: dict[str, str], token_timeout: float) -> None:
         token = self._latest_token
         try:
             # The resume key makes the port wait for the store, which only a single attempt needs.
@@ -184,7 +223,10 @@ class Candidacy:
             if refused.code != "token_changed":
                 raise
             # Use only a token from this connection's events: another process may have the same id.
-            elected = await self._notifier.wait_async(lambda: self._latest_token != token, 0.1)
+            await self._notifier.wait_async(
+                lambda: self._latest_token != token or self.has_ended, token_timeout
+            )
+            elected = self._latest_token != token
             if self._connected and (elected or token is not None):
                 query = {"token": self._latest_token if elected else None}
                 await self._call(port, "DELETE", "", query)
@@ -227,25 +269,28 @@ class Candidacy:
             self.failure = error
         finally:
             self.has_ended = True
+            self._notifier.notify()
             self._changed()
 
     async def _hold(self, port: Port) -> None:
         """Holds the candidacy at one port until that fails."""
-        with timeout_after(self._request_timeout, port):
+        with timeout_after(self._limited(self._request_timeout), port):
             features = await get_features(port)
         if self._resume_key and "resume" not in features:
             self.lost = clock() >= self.deadline
             raise Unavailable(f"{port} has a store that cannot resume a tenure")
         query, timeout = self._put_query(features)
         with contextlib.closing(port.connection()) as stream:
-            self.put_sent = self._put_pending = True
+            self.put_sent = True
+            self._grant_pending = "grant" in query
+            self._may_have_promise |= self._grant_pending
             sent = clock()
             try:
                 with timeout_after(timeout, port):
                     await stream.request("PUT", self._path + query_string(query))
                     first = parse_json(await stream.line(), port)
             finally:
-                self._put_pending = False
+                self._grant_pending = False
                 self._notifier.notify()
             if "lock" in query:
                 first = await _wait_for_id(stream, port, first, KEEPALIVE_INTERVAL + timeout)
@@ -267,6 +312,12 @@ class Candidacy:
             finally:
                 self._connected = False
                 await cancel_all(*tasks)
+
+    def _limited(self, timeout: float, margin: float = 0.0) -> float:
+        """Shortens a timeout so that it ends by `respond_by`. A resume has no such limit."""
+        if self._resume_key:
+            return timeout
+        return min(timeout, max(self._respond_by - margin - clock(), MIN_TIMEOUT))
 
     def _put_query(self, features: list[Any]) -> tuple[dict[str, Any], float]:
         """The parameters of the `PUT`, and the timeout for its first event."""
@@ -291,15 +342,17 @@ class Candidacy:
             query["lock"] = "true"
         query.update(
             hang_ms=round(max(config.hang, config.ttl) * 1000),
-            timeout_ms=round(store_timeout * 1000),
-            grant="true",
+            timeout_ms=round(self._limited(store_timeout, RESPONSE_MARGIN) * 1000),
             service="true" if config.is_service else None,
         )
+        # A waiter gives up by closing its request, and an unread grant would then keep the lock.
+        if not (query.get("wait_ms") or "lock" in query):
+            query["grant"] = "true"
         if "resume" in features and not self._resume_key:
             query["resumable"] = "true"
         if config.is_job:
             query.update(config.job_query(), run="true")
-        if config.next_run is not None:
+        if config.is_tick:
             query["skip_if_taken"] = "true"
         return query, timeout
 
@@ -362,6 +415,7 @@ class Candidacy:
             self._check_now = False
             sent = clock()
             token = self.token
+            self._check_pending = self._may_have_promise = True
             try:
                 with timeout_after(self.ttl / 4, port):
                     sent, response = await self._call(port, "POST", "/check", {})
@@ -373,6 +427,10 @@ class Candidacy:
                     self._selector.warn_once(error.code, str(error))
                 # If the error is permanent, the next PUT gets it too.
                 raise Unavailable(str(error)) from None
+            finally:
+                self._check_pending = False
+                if self._leaving:
+                    self._notifier.notify()
             timeouts = 0
             if token is not None and not self.lost:
                 if response.get("leads") is True:
@@ -390,6 +448,8 @@ class Candidacy:
 
     def _tolerates(self, timeouts: int) -> bool:
         """Whether to stay at a slow port. That is safe: only responses extend the deadline."""
+        if self._leaving:
+            return True
         if not self._selector.has_alternatives:
             # It may be overloaded, and a new PUT from each of its clients would keep it so.
             return timeouts < MAX_CHECK_TIMEOUTS

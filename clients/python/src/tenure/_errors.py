@@ -10,7 +10,7 @@ class Error(Exception):
 
 
 class Unavailable(Error):
-    """No port responded, so the state of the election is unknown."""
+    """No port or store responded in time, so the state of the election is unknown."""
 
 
 class TlsError(Error):
@@ -19,6 +19,10 @@ class TlsError(Error):
 
 class NotElected(Error):
     """The wait for an election ended without a tenure."""
+
+
+class LockLost(Error):
+    """The work outlasted its lock without noticing, so it may have overlapped with another's."""
 
 
 class Refused(Error):

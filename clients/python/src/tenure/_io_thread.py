@@ -140,7 +140,7 @@ def timeout_after(seconds: float, port: object) -> Iterator[None]:
         yield
     except asyncio.CancelledError:
         if expired:
-            raise RequestTimeout(f"{port} did not respond within {seconds:g} s") from None
+            raise RequestTimeout(f"{port} did not respond within {round(seconds, 2):g} s") from None
         raise
     finally:
         timer.cancel()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import queue
 import threading
 import time
@@ -69,7 +70,7 @@ class Notifier:
             timed_out = True
             woken.set()
 
-        timer = None if seconds is None else loop.call_later(seconds, expire)
+        timer = None if seconds is None or seconds == math.inf else loop.call_later(seconds, expire)
         self._waiters.add(wake)
         try:
             while not ready():

@@ -168,13 +168,17 @@ class PortSelector:
         self._refusal = ""
         self._has_connected = False
         self._rejecting: set[int] = set()
-        # By index: each port's latest error since the last success.
+        # By index: each port's latest error since the last success, oldest first.
         self._errors: dict[int, Error] = {}
         self._warnings: set[str] = set()
 
     @property
     def port(self) -> Port:
         return self._ports[self._index]
+
+    @property
+    def count(self) -> int:
+        return len(self._ports)
 
     @property
     def has_alternatives(self) -> bool:
@@ -214,6 +218,11 @@ class PortSelector:
         others = [other for index, other in self._errors.items() if index != self._index]
         return main_cause([*others, error])
 
+    def last_cause(self) -> Error | None:
+        """The error to report while a request is still pending. Safe in any thread."""
+        errors = list(self._errors.copy().values())
+        return main_cause(errors) if errors else None
+
     def warn_once(self, topic: str, message: str) -> None:
         if topic not in self._warnings:
             self._warnings.add(topic)
@@ -237,6 +246,7 @@ class PortSelector:
     async def failed(self, error: Error, expected: bool = False) -> None:
         """Moves to the next port, with a random delay after each round."""
         cause = self.cause(error)
+        self._errors.pop(self._index, None)
         self._errors[self._index] = error
         self._failures += 1
         self._index = (self._index + 1) % len(self._ports)

@@ -7,6 +7,7 @@ back. Each field has one writer, and the other side reads it after a notificatio
 from __future__ import annotations
 
 import asyncio
+import atexit
 import math
 import os
 import threading
@@ -16,12 +17,13 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
 from ._candidacy import DIED, Candidacy, Config
-from ._errors import Error, Refused, Unavailable, is_access_error
+from ._errors import Error, LockLost, Refused, Unavailable, is_access_error
 from ._host import is_runserver_parent
 from ._io_thread import log, submit
 from ._leadership import Leadership, Lease
 from ._notify import Notifier, clock
 from ._ports import Ports, PortSelector
+from ._wait_limit import WaitLimit
 
 if TYPE_CHECKING:
     from ._timer import KillTimer
@@ -36,6 +38,8 @@ NESTED = (
 # A thread that waits for a lock which it holds looks like a deadlock. But a pool's thread may have
 # taken that lock for another request, which will release it. So it only gets a warning, this late.
 NESTING_WARNING_DELAY = 1.0
+# How long the exit of the process waits for the releases of callers that have given up.
+EXIT_TIMEOUT = 1.0
 
 
 class _SharedId:
@@ -52,6 +56,15 @@ class _SharedId:
 _shared_ids: weakref.WeakValueDictionary[object, _SharedId] = weakref.WeakValueDictionary()
 # Pairs of an election's key, and the task or thread that is running a body or block under it.
 _holders: set[tuple[object, object]] = set()
+# Runners whose caller has given up, and which may still be releasing.
+_abandoned: set[Runner] = set()
+
+
+@atexit.register
+def _finish_releases() -> None:
+    give_up = clock() + EXIT_TIMEOUT
+    for runner in _abandoned.copy():
+        runner.notifier.wait(runner.has_released, give_up - clock())
 
 
 class Runner:
@@ -60,12 +73,17 @@ class Runner:
         self.thread = threading.get_ident()
         self.notifier = Notifier()
         self.stopped = self.has_left = False
+        #: Why a port has refused a single attempt, if it was not its turn.
+        self.refusal: BaseException | None = None
         #: What a job or a service reports to the port.
         self.result: dict[str, str] = {}
         if config.is_job:
             self.result = {"result": "failed", "error": "the body did not start"}
         self._selector = PortSelector(ports, sticky=config.single_attempt)
         self._give_up = (config.wait_until or clock()) + timeout
+        self._limit: WaitLimit | None = None
+        if config.wait_until is not None and config.has_wait and not config.is_tick:
+            self._limit = WaitLimit(config.wait_until, self._selector.count)
         self._pid = os.getpid()
         self._offer: Leadership | None = None
         self._candidacy: Candidacy | None = None
@@ -73,6 +91,8 @@ class Runner:
         self._error: BaseException | None = None
         # `_contested`: a port has accepted an earlier PUT, so no later offer counts as uncontested.
         self._started = self._ended = self._contested = False
+        # Whether the caller has taken a lease for its body or block.
+        self._has_begun = False
         # A PUT whose response was lost may have succeeded, and a later refusal may then be our own
         # doing. It may have taken the slot, which stays in doubt for good. And it may hold our id,
         # until two leases after the last failure, or until another caller here has led.
@@ -93,26 +113,34 @@ class Runner:
     def is_inherited(self) -> bool:
         return self._pid != os.getpid()
 
-    def has_ended(self) -> bool:
+    def has_released(self) -> bool:
         return self._ended or not self._started or self.is_inherited()
+
+    def has_ended(self) -> bool:
+        """Whether the caller may return. One that has given up leaves the release behind."""
+        return self.has_released() or self._has_given_up()
 
     def next(self) -> Leadership | None:
         """Waits for the next leadership. Returns None at the end, or raises what caused the end."""
+        self._has_begun = False
         if self._is_nested(thread := threading.get_ident()):
-            self.notifier.wait(self._is_ready, NESTING_WARNING_DELAY)
+            self.notifier.wait(self._is_ready, min(NESTING_WARNING_DELAY, self._time_left()))
             if (self._election_key, thread) in _holders:
                 log.warning(NESTED, "thread", self.config.election)
         while not self.has_ended():
-            self.notifier.wait(self._is_ready)
+            if not self.notifier.wait(self._is_ready, self._time_left()):
+                self._time_out()
             if leadership := self._take():
                 return leadership
         return self._raise_error()
 
     async def anext(self) -> Leadership | None:
+        self._has_begun = False
         if self._is_nested(asyncio.current_task()):
             log.warning(NESTED, "task", self.config.election)
         while not self.has_ended():
-            await self.notifier.wait_async(self._is_ready)
+            if not await self.notifier.wait_async(self._is_ready, self._time_left()):
+                self._time_out()
             if leadership := self._take():
                 return leadership
         return self._raise_error()
@@ -150,17 +178,15 @@ class Runner:
         is_over = self.stopped or self.is_inherited() or not lease.renewable
         return lease.stop_seen or is_over or lease.remaining() > 0
 
-    def warn_if_lost(self, leadership: Leadership) -> bool:
-        """Logs work that has outlasted its lease without seeing a stop. Returns whether it has."""
+    def unseen_loss(self, leadership: Leadership) -> LockLost | None:
+        """The error for work that has outlasted its lease without seeing a stop."""
         lease = leadership._lease
         if lease.stop_seen or lease.remaining() > 0 or self.is_inherited():
-            return False
-        log.warning(
+            return None
+        return LockLost(
             "lock was lost before the work ended; another process may have held it meanwhile "
-            "(election %s, token %d)",
-            *(self.config.election, leadership.token),
+            f"(election {self.config.election}, token {leadership.token})"
         )
-        return True
 
     def leave(self) -> None:
         """Reports that no body runs or will run."""
@@ -168,6 +194,28 @@ class Runner:
         if offer := self._offer:
             self.give_back(offer)
         self.stop()
+        if self._has_given_up():
+            _abandoned.add(self)
+            if self.has_released():
+                _abandoned.discard(self)
+
+    def _has_given_up(self) -> bool:
+        return self.stopped and self.config.runs_once and not self._has_begun
+
+    def _time_left(self) -> float:
+        """A job's request may take its slot, so its caller waits for the response."""
+        if self._limit is None or self.config.slot is not None:
+            return math.inf
+        return self._limit.deadline - clock()
+
+    def _time_out(self) -> None:
+        self._error = self._error or self._wait_ended(self._selector.last_cause())
+        self.stop()
+
+    def _wait_ended(self, cause: Error | None) -> Unavailable:
+        what = f"cannot determine the leader of {self.config.election}"
+        why = "the wait ended before the store answered"
+        return Unavailable(f"{what}: {why}: {cause}" if cause else f"{what}: {why}")
 
     def _is_nested(self, caller: object) -> bool:
         will_wait = self.config.wait_until is None or clock() < self.config.wait_until
@@ -181,9 +229,11 @@ class Runner:
         offer = self._offer
         if self.has_ended() or offer is None or offer._lease.taken:
             return None
-        offer._lease.taken = True
+        # Set before `stopped` is read, so that `close` never returns just as a body starts.
+        offer._lease.taken = self._has_begun = True
         log.info("acquired leadership of %s with token %d", self.config.election, offer.token)
         if self.stopped or not offer.check():
+            self._has_begun = False
             self.give_back(offer)
             return None
         self.mark_holder()
@@ -214,6 +264,7 @@ class Runner:
         finally:
             self._leave_queue()
             self._ended = True
+            _abandoned.discard(self)
             self.notifier.notify()
             if self._timer:
                 self._timer.close()
@@ -237,13 +288,15 @@ class Runner:
     async def _contend_once(self) -> bool:
         """Runs one candidacy, and returns whether another should follow."""
         config = self.config
-        candidacy = self._candidacy = Candidacy(config, self._selector, self._on_change)
+        limit = self._active_limit()
+        respond_by = limit.start_try() if limit else math.inf
+        candidacy = self._candidacy = Candidacy(config, self._selector, self._on_change, respond_by)
         try:
             await self._offer_leases(candidacy)
             failure = candidacy.failure
             stranded = candidacy.is_stranded
         finally:
-            await candidacy.leave(self.result)
+            await candidacy.leave(self.result, in_background=self._has_given_up())
         if self.stopped:
             return False
         self._contested |= candidacy.accepted
@@ -268,12 +321,12 @@ class Runner:
             raise failure
         # After a port's crash, the candidate with our id is our own until its lease expires.
         expected = code == "duplicate" and self._may_be_registered()
-        if clock() >= self._give_up and self._selector.tried_enough:
+        if not limit and clock() >= self._give_up and self._selector.tried_enough:
             advice = "check that a port is running and can reach its store"
-            cause = f"{self._selector.cause(failure)}; {advice}"
+            why = f"{self._selector.cause(failure)}; {advice}"
             if expected:
-                cause = "an earlier request failed, and may still hold this id; retry in a lease"
-            raise Unavailable(f"cannot determine the leader of {config.election}: {cause}")
+                why = "an earlier request failed, and may still hold this id; retry in a lease"
+            raise Unavailable(f"cannot determine the leader of {config.election}: {why}")
         # A rejected PUT has changed nothing, but after any other failure its outcome is unknown.
         if code not in REJECTED and not is_access_error(failure):
             self._may_have_slot |= candidacy.put_sent and code != "no_quorum"
@@ -281,11 +334,25 @@ class Runner:
             if candidacy.put_sent or self._failed_at > self._id.led_at:
                 self._failed_at = clock()
                 self._registered_until = self._failed_at + 2 * candidacy.ttl
-        backoff = asyncio.ensure_future(self._selector.failed(failure, expected))
-        backoff.add_done_callback(lambda _: self.notifier.notify())
-        await self.notifier.wait_async(lambda: self.stopped or backoff.done())
-        backoff.cancel()
-        return True
+        cause = self._selector.cause(failure)
+        if self._wait_allows_retry():
+            backoff = asyncio.ensure_future(self._selector.failed(failure, expected))
+            backoff.add_done_callback(lambda _: self.notifier.notify())
+            await self.notifier.wait_async(lambda: self.stopped or backoff.done())
+            backoff.cancel()
+        if self.stopped or self._wait_allows_retry():
+            return True
+        if self._is_skipped(code, failure):  # The id was in use until the wait ran out.
+            return False
+        raise self._wait_ended(cause)
+
+    def _active_limit(self) -> WaitLimit | None:
+        """A job whose slot is in doubt retries beyond its wait: nobody else will do its work."""
+        return None if self.config.slot is not None and self._may_have_slot else self._limit
+
+    def _wait_allows_retry(self) -> bool:
+        limit = self._active_limit()
+        return limit is None or limit.allows_retry
 
     def _may_be_registered(self) -> bool:
         """Whether a failed PUT may still hold the id. It cannot if another caller has led since."""
@@ -303,7 +370,7 @@ class Runner:
                 "process may have taken it; check whether another process has done the work"
             )
         taken = failure.slot if isinstance(failure, Refused) else None
-        if code == "not_elected" and self.config.next_run is not None:
+        if code == "not_elected" and self.config.is_tick:
             log.warning("skipping slot %s of %s: it is paused, or still running", slot, election)
         elif taken and taken != slot:
             log.warning(
@@ -312,6 +379,7 @@ class Runner:
                 "or rename the task on other stores",
                 *(slot, election, taken, election),
             )
+        self.refusal = failure if is_skipped else None
         return is_skipped
 
     async def _offer_leases(self, candidacy: Candidacy) -> None:
