@@ -3,15 +3,18 @@
 import { inspect } from 'node:util';
 import { Candidacy } from './candidacy.js';
 import { CandidateRequest } from './candidate-request.js';
-import { hasCode, messageOf, Refused, Unavailable } from './errors.js';
+import { hasCode, LockLost, messageOf, Refused, Unavailable } from './errors.js';
 import { FailedPut } from './failed-put.js';
 import { type Leadership, LeadershipMonitor } from './leadership.js';
 import type { LeadOptions, TryOptions } from './options.js';
 import { PortSelector } from './port-selector.js';
 import { failedRun } from './report.js';
 import { after, now, onAbort, sleep } from './time.js';
+import { WaitLimit } from './wait-limit.js';
 
 const MAX_RETRY_DELAY_S = 30;
+/** How long a service that is stopped waits for the response to its `PUT`. */
+const PENDING_PUT_TIMEOUT_MS = 1000;
 
 /** By the signal of a running body: the ports and the election that it holds. */
 const heldLocks = new WeakMap<AbortSignal, string>();
@@ -69,10 +72,19 @@ export function start(election: string, body: Body<unknown>, options: LeadOption
 
 /**
  * Runs `body` at most once: if this process can lead `election` now, and `options.slot` is not taken.
- * Rejects with `Unavailable` when every port has failed, and one lease has passed.
+ * If `options.signal` is aborted before the body has begun, it resolves at once, and releases in the background.
+ *
+ * In an outage it rejects with `Unavailable`: within a second after a `waitMs` above 0, and otherwise when every port
+ * has failed and one lease has passed. A request that may have taken the slot is read to its end, and retried.
+ * Rejects with `LockLost` if the body returns after its lock was lost, and has not seen a stop.
  */
 export async function tryLead<T>(election: string, body: Body<T>, options: TryOptions = {}): Promise<Outcome<T>> {
   return new Campaign(election, body, { ...options, waitMs: options.waitMs ?? 0 }).run();
+}
+
+/** `tryLead` for the scheduler plug-ins: it retries for a lease beyond its wait, and only logs a lost lock. */
+export async function tryTick<T>(election: string, body: Body<T>, options: TryOptions): Promise<Outcome<T>> {
+  return new Campaign(election, body, { ...options, waitMs: options.waitMs ?? 0 }, true).run();
 }
 
 class Campaign<T> {
@@ -80,6 +92,13 @@ class Campaign<T> {
   readonly #selector: PortSelector;
   readonly #request: CandidateRequest;
   readonly #signal: AbortSignal | undefined;
+  /** Aborted by `#signal`, or when the wait's limit has passed. */
+  readonly #stop = new AbortController();
+  /** Whether a caller, not a plug-in, makes a single attempt. */
+  readonly #isDirectAttempt: boolean;
+  readonly #waitLimit: WaitLimit | undefined;
+  #isOpening = false;
+  #hasBegun = false;
   #result = failedRun('the body did not start');
   /** Whether the body has ended without having been told to stop. Only then does a service have a result. */
   #hasFinished = false;
@@ -87,13 +106,17 @@ class Campaign<T> {
   /** Whether a failed `PUT` of this campaign may have taken the slot. */
   #mayHaveSlot = false;
 
-  constructor(election: string, body: Body<T>, options: TryOptions) {
+  constructor(election: string, body: Body<T>, options: TryOptions, isTick = false) {
     if (typeof body !== 'function') throw new TypeError('the second argument must be the function that a leader runs');
     this.#body = body;
     this.#signal = options.signal;
     this.#selector = new PortSelector(options, options.waitMs !== undefined);
     this.#request = new CandidateRequest(election, options);
     this.#failedPut = new FailedPut(this.#selector.names, election, this.#request.id);
+    this.#isDirectAttempt = this.#request.isSingleAttempt && !isTick;
+    if (this.#isDirectAttempt && options.waitMs) {
+      this.#waitLimit = new WaitLimit(this.#request.waitUntil, this.#selector.inOrder);
+    }
   }
 
   log(message: string): void {
@@ -102,6 +125,19 @@ class Campaign<T> {
 
   get #lockKey(): string {
     return `${this.#selector.names}\n${this.#request.election}`;
+  }
+
+  get #isStopped(): boolean {
+    return this.#signal?.aborted || this.#stop.signal.aborted;
+  }
+
+  /** A job whose slot is in doubt retries beyond its wait: nobody else will do its work. */
+  get #limit(): WaitLimit | undefined {
+    return this.#mayHaveSlot && this.#request.options.slot !== undefined ? undefined : this.#waitLimit;
+  }
+
+  get #waitAllowsRetry(): boolean {
+    return this.#isStopped || (this.#limit?.allowsRetry(this.#selector.current) ?? true);
   }
 
   /** A call counts as nested only if it was passed the body's signal. Any other may belong to an unrelated request. */
@@ -113,12 +149,39 @@ class Campaign<T> {
     this.log(`${what}; locks are not reentrant (election ${election})`);
   }
 
+  /** A caller that gives up before its body has begun does not wait for the release. */
   async run(): Promise<Outcome<T>> {
     this.#warnIfNested();
+    const { isSingleAttempt, options } = this.#request;
+    const gaveUp = Promise.withResolvers<Outcome<T>>();
+    const giveUp = () => gaveUp.resolve({ status: 'stopped' });
+    const cancels: (() => void)[] = [];
+    const onStop = () => {
+      this.#stop.abort();
+      if (!isSingleAttempt) cancels.push(after(PENDING_PUT_TIMEOUT_MS, () => this.#isOpening && giveUp()));
+      else if (!this.#hasBegun) giveUp();
+    };
+    const onDeadline = () => {
+      if (this.#hasBegun) return;
+      gaveUp.reject(this.#waitEnded());
+      this.#stop.abort();
+    };
+    cancels.push(onAbort(this.#signal, onStop));
+    // A job's request may take its slot, so its caller waits for the response.
+    if (this.#limit && options.slot === undefined) cancels.push(after(this.#limit.deadline - now(), onDeadline));
     try {
-      while (!this.#signal?.aborted) {
+      return await Promise.race([this.#contendUntilDone(), gaveUp.promise]);
+    } finally {
+      for (const cancel of cancels) cancel();
+    }
+  }
+
+  async #contendUntilDone(): Promise<Outcome<T>> {
+    try {
+      while (!this.#isStopped) {
         const outcome = await this.#contend();
         if (outcome) return outcome;
+        if (!this.#waitAllowsRetry) throw this.#waitEnded();
       }
       return { status: 'stopped' };
     } finally {
@@ -129,18 +192,22 @@ class Campaign<T> {
 
   /** Runs one candidacy. Returns undefined if another should follow. */
   async #contend(): Promise<Outcome<T> | undefined> {
+    const { signal } = this.#stop;
     const candidacy = new Candidacy(this.#request, this.#selector, () => this.#failedPut.onLease());
     try {
-      await candidacy.open(this.#signal);
+      this.#isOpening = true;
+      await candidacy.open(signal, this.#limit?.startTry(this.#selector.current)).finally(() => {
+        this.#isOpening = false;
+      });
     } catch (error) {
-      if (this.#signal?.aborted) return undefined;
+      if (this.#isStopped) return undefined;
       if (!hasCode(error, 'duplicate') && (!(error instanceof Refused) || error.retryable)) {
         this.#failedPut.onFailure(candidacy.putSent, candidacy.ttlMs);
         this.#mayHaveSlot ||= candidacy.putSent && !hasCode(error, 'no_quorum');
       }
       return this.#onRejected(error);
     }
-    const cancel = onAbort(this.#signal, () => candidacy.changes.notify());
+    const cancel = onAbort(signal, () => candidacy.changes.notify());
     try {
       const outcome = await this.#runWhileLeading(candidacy);
       if (outcome) return outcome;
@@ -151,13 +218,14 @@ class Campaign<T> {
     }
     const { failure, ttlMs } = candidacy;
     this.#failedPut.onFailure(true, ttlMs);
+    this.#mayHaveSlot = true;
     if (candidacy.isStranded) {
       const what = `giving up the tenure of ${this.#request.election}: no check has confirmed it for a whole lease`;
       this.#selector.log(`${what}. Is ${this.#selector.current.name} a load balancer?`);
-      await sleep(ttlMs, this.#signal);
+      await sleep(ttlMs, signal);
     } else if (failure === undefined) this.#selector.rewind();
     else if (this.#selector.mayRetry(failure) || hasCode(failure, 'no_candidate', 'wrong_port')) {
-      await this.#selector.failed(failure, this.#signal);
+      await this.#selector.failed(failure, signal);
     } else throw failure;
     return undefined;
   }
@@ -167,16 +235,13 @@ class Campaign<T> {
    * have been caused by an earlier `PUT` of this campaign whose response was lost.
    */
   async #onRejected(error: unknown): Promise<Outcome<T> | undefined> {
-    const { election, ttlMs, waitUntil, isSingleAttempt, options } = this.#request;
-    const subject = options.slot === undefined ? election : `${election} for slot ${options.slot}`;
-    const unknown = (why: string, cause = error) =>
-      new Unavailable(`cannot determine the leader of ${subject}: ${why}. The body did not run`, { cause });
+    const { ttlMs, waitUntil, isSingleAttempt, options } = this.#request;
     // After a port's crash, the candidate with our id is our own until its lease expires.
     const isExpected = hasCode(error, 'duplicate') && this.#failedPut.mayHoldId;
-    const isIdInUse = isSingleAttempt && hasCode(error, 'duplicate') && !isExpected && now() >= waitUntil;
-    const isBusy = isIdInUse || hasCode(error, 'not_elected', 'slot_taken');
+    const isIdInUse = isSingleAttempt && hasCode(error, 'duplicate') && !isExpected;
+    const isBusy = (isIdInUse && now() >= waitUntil) || hasCode(error, 'not_elected', 'slot_taken');
     if (isBusy && this.#mayHaveSlot && options.slot !== undefined) {
-      throw unknown('an earlier request of this process may have taken the slot');
+      throw this.#unavailable('an earlier request of this process may have taken the slot', error);
     }
     if (isBusy || (isSingleAttempt && hasCode(error, 'banned'))) {
       this.#selector.succeeded();
@@ -184,12 +249,25 @@ class Campaign<T> {
       return { status: 'skipped' };
     }
     if (!this.#selector.mayRetry(error)) throw error;
-    await this.#selector.failed(error, this.#signal, isExpected);
-    if (isSingleAttempt && this.#selector.triedEnough && now() > waitUntil + ttlMs) {
-      if (isExpected) throw unknown('an earlier request failed, and may still hold this id');
-      throw unknown(messageOf(this.#selector.cause), this.#selector.cause);
+    const backoff = this.#selector.failed(error, this.#stop.signal, isExpected);
+    if (this.#waitAllowsRetry) await backoff;
+    if (isIdInUse && !this.#waitAllowsRetry) return this.#onRejected(error);
+    if (isSingleAttempt && !this.#limit && this.#selector.triedEnough && now() > waitUntil + ttlMs) {
+      if (isExpected) throw this.#unavailable('an earlier request failed, and may still hold this id', error);
+      throw this.#unavailable(messageOf(this.#selector.cause), this.#selector.cause);
     }
     return undefined;
+  }
+
+  #unavailable(why: string, cause: unknown): Unavailable {
+    const { election, options } = this.#request;
+    const subject = options.slot === undefined ? election : `${election} for slot ${options.slot}`;
+    return new Unavailable(`cannot determine the leader of ${subject}: ${why}. The body did not run`, { cause });
+  }
+
+  #waitEnded(): Unavailable {
+    const { cause } = this.#selector;
+    return this.#unavailable(`the wait ended before the store answered${cause ? `: ${messageOf(cause)}` : ''}`, cause);
   }
 
   /** Logs a skip unless it is the normal case: another candidate has taken this slot, or is taking it. */
@@ -207,14 +285,16 @@ class Campaign<T> {
 
   /** Runs the body, and runs it again under the same token if it stopped only because time ran short. */
   async #runWhileLeading(candidacy: Candidacy): Promise<Outcome<T> | undefined> {
-    const isOver = () => candidacy.end !== undefined || this.#signal?.aborted === true;
+    const isOver = () => candidacy.end !== undefined || this.#isStopped;
     for (;;) {
       await candidacy.changes.until(() => isOver() || candidacy.hasTime, this.#confirmTimeoutMs(candidacy));
       const { token } = candidacy;
       const canStart = token !== undefined && !isOver() && candidacy.hasTime;
       const outcome = canStart ? await this.#runBody(candidacy, token) : undefined;
       if (outcome) return outcome;
-      if (this.#request.isSingleAttempt || this.#signal?.aborted) return { status: 'stopped' };
+      // A waiter whose first check has failed goes on as after any other failed request.
+      if (this.#waitLimit && !this.#hasBegun && !this.#isStopped) return undefined;
+      if (this.#request.isSingleAttempt || this.#isStopped) return { status: 'stopped' };
       if (isOver()) return undefined;
     }
   }
@@ -225,6 +305,7 @@ class Campaign<T> {
 
   /** Returns undefined if the body has not finished. */
   async #runBody(candidacy: Candidacy, token: bigint): Promise<Outcome<T> | undefined> {
+    this.#hasBegun = true;
     const monitor = new LeadershipMonitor(candidacy, token, this.#signal);
     heldLocks.set(monitor.signal, this.#lockKey);
     const { election } = this.#request;
@@ -251,8 +332,13 @@ class Campaign<T> {
     else this.#result = 'error' in settled ? failedRun(settled.error) : { result: 'ok' };
     const isUnbroken = !stopSeen && (await this.#isTenureUnbroken(candidacy));
     if (!stopSeen && !isUnbroken) {
-      const what = 'lock was lost before the work ended; another process may have held it meanwhile';
-      this.log(`${what} (election ${election}, token ${token})`);
+      const loss = new LockLost(election, token);
+      if (this.#isDirectAttempt && 'value' in settled) {
+        this.#result = failedRun(loss);
+        throw loss;
+      }
+      this.log(loss.message);
+      if (this.#isDirectAttempt && 'error' in settled) throw settled.error;
     }
     this.#hasFinished = isUnbroken && !this.#signal?.aborted;
     if ('value' in settled) return this.#hasFinished ? { status: 'finished', value: settled.value } : undefined;

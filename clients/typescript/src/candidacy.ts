@@ -12,6 +12,11 @@ const STORE_TIMEOUT_MS = 5000;
 const SHORT_STORE_TIMEOUT_MS = 1500;
 /** A port may also wait 2 s for the id to become free, and 5 s to record a slot. */
 const PUT_TIMEOUT_MS = STORE_TIMEOUT_MS + 7000;
+/** How long before a call's deadline a port gives up on its store, so that its error arrives in time. */
+const RESPONSE_MARGIN_MS = 150;
+const MIN_TIMEOUT_MS = 50;
+/** How long a grant is awaited after its caller has given up. That keeps the process alive, so it is short. */
+const ABANDONED_PUT_TIMEOUT_MS = 5000;
 /** A port sends a candidate an event every 15 s, or at each renewal. */
 const STREAM_IDLE_TIMEOUT_MS = 30_000;
 
@@ -55,6 +60,7 @@ export class Candidacy {
   /** After a loss, the port may elect this candidate again while the body is still stopping. */
   #latestToken: bigint | undefined;
   #isMoving = false;
+  #isChecking = false;
   /** When we last left a port that did not renew. That happens at most once per lease. */
   #movedAt = Number.NEGATIVE_INFINITY;
   /** Since when ports have accepted the tenure, but no check has granted time for a body. */
@@ -80,9 +86,12 @@ export class Candidacy {
     return Math.min(Math.max(this.ttlMs / 4, 1000), 5000);
   }
 
-  /** Contends at the current port, and sends checks until `close`. */
-  async open(signal: AbortSignal | undefined): Promise<void> {
-    await this.#connect(signal);
+  /**
+   * Contends at the current port, and sends checks until `close`. The port and its store get until `respondBy`, apart
+   * from any wait for a holder.
+   */
+  async open(signal: AbortSignal, respondBy?: number): Promise<void> {
+    await this.#connect(signal, respondBy);
     this.#keepAlive().catch((error) => this.#finish('disconnected', error));
   }
 
@@ -91,11 +100,19 @@ export class Candidacy {
     // Only a port that holds the tenure can release it.
     await this.changes.until(() => !this.#isMoving, Math.min(this.#requestTimeoutMs, this.deadline - now()));
     this.#closed.abort();
-    const isHeld = now() < this.deadline;
+    const { isSingleAttempt } = this.#request;
+    const mayHaveUnreadPromise = isSingleAttempt && this.deadline === 0 && this.end !== 'lost';
+    const isHeld = now() < this.deadline || mayHaveUnreadPromise;
     this.deadline = 0;
     this.changes.notify();
     if (!this.#connection) return;
     const { port, features, portId, controller } = this.#connection;
+    if (isSingleAttempt) {
+      // It sends no check before it has a token, so the port has promised it nothing.
+      if (this.token === undefined) return controller.abort();
+      // A check that the DELETE overtakes would promise time to the id's next caller.
+      await this.changes.until(() => !this.#isChecking, this.#requestTimeoutMs);
+    }
     const resume = features.includes('release') ? this.#releaseKey : undefined;
     const ownQuery = {
       token: this.token,
@@ -104,7 +121,7 @@ export class Candidacy {
     };
     const release = (token: bigint | undefined) => {
       // The resume key makes the port wait for the store, which only a single attempt needs.
-      const own = this.#request.isSingleAttempt ? ownQuery : serviceResult;
+      const own = isSingleAttempt ? ownQuery : serviceResult;
       const query = { token, port: portId, ...(token !== undefined && token === this.token && own) };
       return this.#send(this.#requestTimeoutMs, undefined, (signal) => port.release(this.#request, query, signal));
     };
@@ -152,14 +169,15 @@ export class Candidacy {
     });
   }
 
-  async #connect(signal: AbortSignal | undefined): Promise<void> {
+  async #connect(signal: AbortSignal, respondBy = Number.POSITIVE_INFINITY): Promise<void> {
     const port = this.#selector.current;
-    const features = await withTimeout(this.#requestTimeoutMs, signal, (signal) => port.features(signal));
+    const limited = (ms: number, marginMs = 0) => Math.min(ms, Math.max(respondBy - marginMs - now(), MIN_TIMEOUT_MS));
+    const features = await withTimeout(limited(this.#requestTimeoutMs), signal, (signal) => port.features(signal));
+    signal.throwIfAborted();
     const isFirstRound = !this.#selector.allFailed;
     const isResume = this.#resumeKey !== undefined;
-    const waitMs = this.#request.remainingWaitMs;
-    let storeTimeoutMs = isFirstRound ? SHORT_STORE_TIMEOUT_MS : STORE_TIMEOUT_MS;
-    let timeoutMs = PUT_TIMEOUT_MS + waitMs;
+    let storeTimeoutMs = limited(isFirstRound ? SHORT_STORE_TIMEOUT_MS : STORE_TIMEOUT_MS, RESPONSE_MARGIN_MS);
+    let timeoutMs = PUT_TIMEOUT_MS + this.#request.remainingWaitMs;
     if (isResume) {
       // The lease is running out, so leave time for the other ports.
       storeTimeoutMs = Math.min(storeTimeoutMs, this.ttlMs / (isFirstRound ? 5 : 2));
@@ -167,9 +185,8 @@ export class Candidacy {
     }
     const query = this.#request.query(port, features, this.#resumeKey, storeTimeoutMs);
     const controller = new AbortController();
-    // If we abort just as the port grants the election, it stays held for a lease. So wait briefly for the response,
-    // which lets us release it.
-    const graceMs = isResume || waitMs > 0 ? 0 : 1000;
+    // A closed connection does not end a grant. So a response that may have one is read, which lets us release it.
+    const graceMs = query.grant && !isResume ? ABANDONED_PUT_TIMEOUT_MS : 0;
     const cancels = [abortAfter(timeoutMs, controller)];
     const abort = () => controller.abort();
     cancels.push(onAbort(signal, () => (graceMs ? cancels.push(after(graceMs, abort)) : abort())));
@@ -262,6 +279,8 @@ export class Candidacy {
   async #sendChecks({ port, portId, controller }: Connection): Promise<unknown> {
     const isClosed = () => controller.signal.aborted || this.#closed.signal.aborted;
     const check = (signal: AbortSignal) => port.check(this.#request, { port: portId }, signal);
+    // A single attempt leads already, but a check gives it time only once its stream has named the token.
+    if (this.#request.isSingleAttempt) await this.changes.until(() => isClosed() || this.token !== undefined);
     // A grant in the first line counts as the first check.
     const connectedAt = now();
     if (this.deadline - connectedAt > this.ttlMs / 2) await this.changes.until(isClosed, this.#checkIntervalMs(0));
@@ -274,6 +293,7 @@ export class Candidacy {
         this.isStranded = true;
         this.#finish('disconnected');
       }
+      this.#isChecking = true;
       try {
         const { sent, response } = await this.#send(this.ttlMs / 4, controller.signal, check);
         if (isClosed()) break;
@@ -287,6 +307,9 @@ export class Candidacy {
         if (hasCode(error, 'wrong_port')) this.#selector.logThrottled('balancer', error.message);
         // Without a key, leaving costs the tenure or the place in the queue: one failure is not worth that.
         if (this.#resumeKey !== undefined || failures > 1 || hasCode(error, 'no_candidate')) return error;
+      } finally {
+        this.#isChecking = false;
+        this.changes.notify();
       }
       const hasChanged = () => isClosed() || this.token !== token || this.#hangMs !== hangMs;
       await this.changes.until(hasChanged, this.#checkIntervalMs(failures));

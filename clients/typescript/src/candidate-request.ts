@@ -102,8 +102,10 @@ export class CandidateRequest implements Candidate {
       throw new Refused({ title, detail: 'its store does not support that', next, code: 'no_resume' });
     }
     const start = { wait_ms: waitMs, slot, resumable: canResume || undefined };
+    // A waiter gives up by closing its request, and an unread grant would then keep the lock.
+    const grant = resumeKey !== undefined || !waitMs || undefined;
     return {
-      ...{ checks: true, grant: true, ttl_ms: this.ttlMs, value, priority, rank },
+      ...{ checks: true, grant, ttl_ms: this.ttlMs, value, priority, rank },
       ...{ hang_ms: this.#hangMs, timeout_ms: Math.ceil(storeTimeoutMs) },
       ...(pid && processIdentity()),
       ...(this.isJob && { run: true }),

@@ -29,9 +29,19 @@ export class Refused extends Error {
   }
 }
 
-/** No port responded in time, so the state of the election is unknown. */
+/** No port or store responded in time, so the state of the election is unknown. */
 export class Unavailable extends Error {
   override readonly name = 'Unavailable';
+}
+
+/** The work outlasted its lock without noticing, so it may have overlapped with another holder's. */
+export class LockLost extends Error {
+  override readonly name = 'LockLost';
+
+  constructor(election: string, token: bigint) {
+    const what = 'lock was lost before the work ended; another process may have held it meanwhile';
+    super(`${what} (election ${election}, token ${token})`);
+  }
 }
 
 export type StopReason = 'application' | 'hand_over' | 'lost' | 'time_short' | 'disconnected';

@@ -4,6 +4,7 @@ import * as all from './index.js';
 
 export type * from './index.js';
 export {
+  LockLost,
   lead,
   leader,
   local,

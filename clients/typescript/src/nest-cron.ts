@@ -2,9 +2,10 @@
 
 import { Inject, Logger, type OnModuleDestroy, type Provider } from '@nestjs/common';
 import { Cron, SchedulerRegistry } from '@nestjs/schedule';
+import { tryTick } from './campaign.js';
 import { deadlineQuery } from './candidate-request.js';
 import { badOption } from './errors.js';
-import { type Body, type DeadlineOptions, type LeadOptions, tryLead } from './index.js';
+import type { Body, DeadlineOptions, LeadOptions } from './index.js';
 import { isLeadership } from './leadership.js';
 import { electionName } from './report.js';
 import { Notifier } from './time.js';
@@ -57,7 +58,7 @@ export class TenureCron implements OnModuleDestroy {
       }
       const waitMs = Math.max(1, Math.round(giveUp - performance.now()));
       const options = { ...this.#options, ...deadline, hangMs, slot, waitMs, skipIfTaken: true };
-      return (await tryLead(name, body, options)).value;
+      return (await tryTick(name, body, options)).value;
     } finally {
       queue.splice(queue.indexOf(tick), 1);
       this.#changes.notify();

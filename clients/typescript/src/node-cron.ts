@@ -1,6 +1,7 @@
 /** Lets one replica of many run each tick of a node-cron task. */
 
-import { Refused, type TryOptions, tryLead } from './index.js';
+import { tryTick } from './campaign.js';
+import { Refused, type TryOptions } from './index.js';
 import { electionName, failedRun, sendReport, watchRun } from './report.js';
 
 /** node-cron does not report the end of a cancelled run, so only the latest runs are remembered. */
@@ -62,7 +63,7 @@ export function coordinator(options: CoordinatorOptions = {}): Coordinator {
       const next = handle?.getNextRun?.();
       const nextRunMs = next ? Math.max(0, next.getTime() - Date.parse(slot)) : undefined;
       const attempt = { ...options, ttlMs, hangMs, waitMs, slot, record: false, skipIfTaken: true };
-      const { status, value: token } = await tryLead(electionName(prefix + task), ({ token }) => token, attempt);
+      const { status, value: token } = await tryTick(electionName(prefix + task), ({ token }) => token, attempt);
       if (token !== undefined) {
         const watch = new AbortController();
         runs.set(key, { task, handle, slot, token, started: performance.now(), nextRunMs, watch });

@@ -53,7 +53,7 @@ export interface DeadlineOptions {
 }
 
 export interface TryOptions extends LeadOptions, DeadlineOptions {
-  /** For how long to wait for the election. Default: 0. */
+  /** For how long to wait for the election. Default: 0. Above 0, it limits the call to this plus a second. */
   waitMs?: number | undefined;
   /** Lead only if neither this key nor a later one, byte by byte, has been taken. */
   slot?: string | undefined;

@@ -11,7 +11,7 @@ const { values, positionals } = parseArgs({
   options: {
     ...{ id: text, 'ttl-ms': text, 'hang-ms': text, 'step-ms': text, steps: text, 'busy-ms': text },
     ...{ elections: text, slot: text, rude: flag, fork: flag, kill: flag, try: flag },
-    ...{ callers: text, 'wait-ms': text, 'until-file': text },
+    ...{ callers: text, 'wait-ms': text, 'until-file': text, 'cancel-file': text, 'impatient-ms': text },
   },
 });
 const number = (given: string | undefined) => (given === undefined ? undefined : Number(given));
@@ -68,11 +68,40 @@ const options = {
   hangMs: number(values['hang-ms']),
   signal: stop.signal,
 };
+const waitMs = number(values['wait-ms']) ?? 0;
+const callers = <T,>(call: () => Promise<T>) => Promise.all(Array.from({ length: number(values.callers) ?? 1 }, call));
+
+async function callImpatiently(): Promise<void> {
+  const work = async ({ token }: Leadership) => {
+    emit('elected', token);
+    await sleep(10);
+    emit('over', token);
+  };
+  const end = performance.now() + Number(values['impatient-ms']);
+  while (performance.now() < end && !stop.signal.aborted) {
+    const signal = AbortSignal.timeout(Math.round(Math.random() * 200));
+    const { status } = await tryLead(election, work, { ...options, signal, waitMs: Math.random() < 0.75 ? 10_000 : 0 });
+    if (status === 'skipped') await sleep(20);
+  }
+}
+
+async function callUntilCancelled(file: string): Promise<void> {
+  const cancel = new AbortController();
+  const watch = setInterval(() => existsSync(file) && cancel.abort(), 10);
+  await tryLead(election, body, { ...options, slot: values.slot, waitMs, signal: cancel.signal });
+  if (cancel.signal.aborted) emit('cancelled');
+  await sleep(2 ** 31 - 1, undefined, { signal: stop.signal }).catch(() => {});
+  clearInterval(watch);
+}
+
 try {
-  if (values.try || values.slot !== undefined) {
-    const waitMs = number(values['wait-ms']) ?? 0;
+  if (values['impatient-ms']) {
+    await callers(callImpatiently);
+  } else if (values['cancel-file']) {
+    await callUntilCancelled(values['cancel-file']);
+  } else if (values.try || values.slot !== undefined) {
     const attempt = () => tryLead(election, body, { ...options, slot: values.slot, waitMs });
-    for (const { status } of await Promise.all(Array.from({ length: number(values.callers) ?? 1 }, attempt))) {
+    for (const { status } of await callers(attempt)) {
       if (status === 'skipped') emit('skipped');
     }
   } else {
