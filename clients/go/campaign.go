@@ -2,16 +2,11 @@ package tenure
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"math/rand/v2"
-	"net/http"
 	"net/url"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -23,6 +18,8 @@ const (
 	// One address may be a load balancer for several ports, so a single attempt tries at least
 	// this many times before it gives up.
 	minTries = 3
+	// maxWait keeps deadlines from overflowing.
+	maxWait = 100 * 365 * 24 * time.Hour
 )
 
 // A campaign is one call of Lead, Try or Once.
@@ -37,6 +34,7 @@ type campaign struct {
 	waitUntil time.Duration // by now()
 	killTimer *killTimer    // nil without WithKill
 	failedPut failedPut
+	inDoubt   error // the error of an earlier PUT whose outcome is unknown
 }
 
 // A lockKey identifies an election. Under it, a body's context has the body's *Leadership.
@@ -53,6 +51,7 @@ func (c *Client) newCampaign(election string, options []Option) (*campaign, erro
 	if config.wait < 0 || config.expectEvery != nil && *config.expectEvery < 0 {
 		return nil, errors.New("tenure: the duration of WithWait or WithExpectEvery is negative")
 	}
+	config.wait = min(config.wait, maxWait)
 	ports, err := c.newPicker(election, config.logger)
 	if err != nil {
 		return nil, err
@@ -140,23 +139,26 @@ const turnPollInterval = 50 * time.Millisecond
 // A PUT whose response was lost may have won. A later refusal may then be caused by that PUT, and not by
 // another process, so nobody would do the work. A single attempt returns an error for it, not ErrSkipped.
 func (c *campaign) contend(ctx context.Context, params url.Values) (*registration, error) {
-	var inDoubt error // the error of an earlier PUT whose outcome is unknown
-	giveUp := max(now(), c.waitUntil) + min(c.ttl, retryStoreTimeout)
 	for {
-		timeout := firstStoreTimeout
-		if c.ports.triedAll() {
-			timeout = retryStoreTimeout
-		}
-		reg, err := c.register(ctx, params, timeout, timeout+responseTimeout+c.wait)
-		exhausted := c.single && now() > giveUp && c.ports.failures+1 >= max(len(c.ports.client.urls), minTries)
-		mayHoldID := err != nil && c.failedPut.mayHoldID()
-		switch {
-		case err == nil:
+		reg, err := c.request(ctx, params)
+		if err == nil {
 			return reg, nil
-		case ctx.Err() != nil:
+		}
+		if ctx.Err() != nil {
 			return nil, ctx.Err()
+		}
+		isUnknown := errors.As(err, new(unknownOutcome))
+		if isUnknown && !c.mayHaveWon() {
+			c.inDoubt = err
+		}
+		exhausted, mayHoldID := c.isExhausted(), c.failedPut.mayHoldID()
+		switch {
+		case err == errWaitEnded:
+			return nil, waitEnded(mainCause(c.ports.errs))
 		case hasCode(err, "duplicate") && mayHoldID && !exhausted:
 			// Probably this attempt's earlier request, which its port is about to withdraw.
+		case hasCode(err, "duplicate") && mayHoldID && c.hasDeadline():
+			return nil, waitEnded(c.inDoubt)
 		case hasCode(err, "duplicate") && now() < c.waitUntil:
 			// Another caller of this process has its turn. The port is fine.
 			if err := sleep(ctx, min(turnPollInterval+rand.N(turnPollInterval), c.waitUntil-now())); err != nil {
@@ -164,157 +166,72 @@ func (c *campaign) contend(ctx context.Context, params url.Values) (*registratio
 			}
 			continue
 		case c.single && hasCode(err, "not_elected", "slot_taken", "duplicate", "banned"):
-			// A port responds with no_quorum only if it has taken no slot.
-			mayHaveWon := inDoubt != nil && !hasCode(inDoubt, "no_quorum")
-			if mayHaveWon && c.slot != "" {
-				return nil, fmt.Errorf("tenure: the slot is already claimed, perhaps by a request of this process that failed: %w", inDoubt)
+			if c.mayHaveWon() && c.slot != "" {
+				return nil, fmt.Errorf("tenure: the slot is already claimed, perhaps by a request of this process that failed: %w; then: %v", c.inDoubt, err)
 			}
-			if mayHoldID && (mayHaveWon || hasCode(err, "duplicate")) {
-				return nil, fmt.Errorf("tenure: the election or the id is in use, perhaps by a request of this process that failed: %w", inDoubt)
+			if mayHoldID && (c.mayHaveWon() || hasCode(err, "duplicate")) {
+				return nil, fmt.Errorf("tenure: the election or the id is in use, perhaps by a request of this process that failed: %w; then: %v", c.inDoubt, err)
 			}
 			return nil, fmt.Errorf("%w: %w", ErrSkipped, err)
 		case c.ports.isFatal(err):
 			return nil, err
+		case exhausted && c.hasDeadline():
+			return nil, waitEnded(c.ports.cause(err))
 		case exhausted:
 			return nil, fmt.Errorf("tenure: no port can serve the request, so the work may not be running anywhere: %w", c.ports.cause(err))
-		case errors.As(err, new(unknownOutcome)) && (inDoubt == nil || hasCode(inDoubt, "no_quorum")):
-			inDoubt = err
 		}
 		if c.single && !hasCode(err, "duplicate") {
-			c.failedPut.onFailure(errors.As(err, new(unknownOutcome)), c.ttl)
+			c.failedPut.onFailure(isUnknown, c.ttl)
 		}
-		if err := c.ports.failed(ctx, err); err != nil {
+		if err := c.nextPort(ctx, err); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// A registration is one PUT request at one port, which lasts as long as its response stream.
-type registration struct {
-	endpoint
-	*stream
-	capabilities []string
-	portID       string        // empty at the in-memory port
-	ttl, hang    time.Duration // as granted by the port
-	lease        lease         // from the first line, if the candidate already leads
-	sent         time.Duration
-	ended        chan struct{} // closed when the stream has ended
-}
-
-// A lease is the part of a response that grants time, counted from when the request was sent.
-type lease struct {
-	Token   uint64
-	ValidMS int64 `json:"valid_ms"`
-	Resume  string
-}
-
-// register sends a PUT to the current address. The port waits storeTimeout for its store.
-func (c *campaign) register(ctx context.Context, params url.Values, storeTimeout, timeout time.Duration) (*registration, error) {
-	port := c.ports.current()
-	// Not cached: the port may have been replaced by another release. This request also detects a
-	// frozen port sooner than the PUT would.
-	features, err := port.features(ctx, c.requestTimeout())
-	if err != nil {
+// request tries the current address once. It returns errWaitEnded if the call's deadline has cut it off.
+func (c *campaign) request(ctx context.Context, params url.Values) (*registration, error) {
+	probeCtx, cancel := c.withDeadline(ctx)
+	defer cancel()
+	reg, err := c.probe(probeCtx, c.probeTimeout())
+	if probeCtx.Err() != nil {
+		return nil, context.Cause(probeCtx)
+	} else if err != nil {
 		return nil, err
 	}
-	reg := &registration{endpoint: port, capabilities: features, ended: make(chan struct{})}
-	query, err := c.query(reg, params, storeTimeout)
-	if err != nil {
-		return nil, err
+	storeTimeout := c.storeTimeout()
+	register := func(ctx context.Context) error {
+		return c.register(ctx, reg, params, storeTimeout, storeTimeout+responseTimeout+c.wait)
 	}
-	var line []byte
-	reg.sent = now()
-	reg.stream, line, err = reg.openStream(ctx, http.MethodPut, c.path+"?"+query.Encode(), timeout, streamIdleTimeout+c.ttl)
-	if err != nil {
-		var problem *Problem
-		if !errors.As(err, &problem) && !isAccessError(err) || problem != nil && problem.Status >= 500 {
-			err = unknownOutcome{err}
+	if !c.mayWait() {
+		return reg, c.registerWithGrant(ctx, reg, register)
+	}
+	putCtx, cancel := c.withLockDeadline(ctx)
+	defer cancel()
+	if err = register(putCtx); err != nil && putCtx.Err() != nil {
+		return nil, context.Cause(putCtx)
+	}
+	return reg, err
+}
+
+// registerWithGrant never closes the request, because a port keeps an unread grant for a whole lease. If ctx
+// ends first, the response is read and released in the background, which then owns the campaign.
+func (c *campaign) registerWithGrant(ctx context.Context, reg *registration, register func(context.Context) error) error {
+	result := make(chan error)
+	c.ports.client.inBackground(func() {
+		err := register(context.WithoutCancel(ctx))
+		select {
+		case result <- err:
+		case <-ctx.Done():
+			if err == nil {
+				newCandidacy(c, reg).startRenewing(ctx)(ctx.Err())
+			}
 		}
-		return nil, err
+	})
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	var first struct {
-		lease
-		Event, Ends, Port string
-		TTL               int64 `json:"ttl_ms"`
-		Hang              int64 `json:"hang_ms"`
-	}
-	if json.Unmarshal(line, &first) != nil || first.Event != "contends" || first.TTL <= 0 {
-		reg.close()
-		return nil, unknownOutcome{fmt.Errorf("%s is not a Tenure port: unexpected first line", reg.url)}
-	}
-	c.ports.succeeded()
-	reg.portID = first.Port
-	reg.ttl = time.Duration(first.TTL) * time.Millisecond
-	reg.hang = reg.ttl
-	if first.Ends == "process" && first.Hang > 0 {
-		reg.hang = time.Duration(first.Hang) * time.Millisecond
-	}
-	reg.lease = first.lease
-	return reg, nil
-}
-
-// supports is for the features that depend on the port's store.
-func (r *registration) supports(name string) bool { return slices.Contains(r.capabilities, name) }
-
-func (c *campaign) reportsRun() bool { return c.single && !c.withoutResult }
-
-func (c *campaign) reportsService() bool { return !c.single && !c.withoutService }
-
-// pinned encodes a query so that any port but this registration's rejects the request.
-func (r *registration) pinned(query url.Values) string {
-	if r.portID != "" {
-		query.Set("port", r.portID)
-	}
-	if len(query) == 0 {
-		return ""
-	}
-	return "?" + query.Encode()
-}
-
-// query builds the parameters of a PUT.
-func (c *campaign) query(reg *registration, params url.Values, storeTimeout time.Duration) (url.Values, error) {
-	query := url.Values{"checks": {"true"}, "ttl_ms": {millis(c.ttl)}}
-	if c.value != "" {
-		query.Set("value", c.value)
-	}
-	if c.priority != 0 {
-		query.Set("priority", strconv.Itoa(int(c.priority)))
-	}
-	if c.rank != 0 {
-		query.Set("rank", strconv.FormatUint(c.rank, 10))
-	}
-	if pid, started, host, ok := thisProcess(); ok && !c.withoutPID {
-		query.Set("pid", pid)
-		query.Set("pid_started", started)
-		query.Set("pid_host", host)
-	}
-	query.Set("hang_ms", millis(max(c.hang, c.ttl)))
-	query.Set("grant", "true")
-	query.Set("timeout_ms", millis(storeTimeout))
-	if c.reportsRun() {
-		query.Set("run", "true")
-	}
-	if c.reportsService() {
-		query.Set("service", "true")
-	}
-	if reg.supports("resume") {
-		query.Set("resumable", "true")
-	} else if params.Has("resume") {
-		return nil, fmt.Errorf("%s has a store that cannot resume a tenure", reg.url)
-	}
-	maps.Copy(query, params)
-	if wait := c.waitUntil - now(); c.single && wait > 0 {
-		query.Set("wait_ms", millis(wait))
-	}
-	if c.single {
-		c.addJobOptions(query)
-		query.Set("skip_if_taken", "true")
-		if !c.tickAfter.IsZero() {
-			query.Set("slot_since_ms", millis(max(0, time.Since(c.tickAfter))))
-		}
-	}
-	if c.slotSince != "" && c.slotSince < query.Get("slot") {
-		query.Set("slot_since", c.slotSince)
-	}
-	return query, nil
 }

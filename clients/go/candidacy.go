@@ -4,10 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"net/http"
-	"net/url"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,6 +14,8 @@ import (
 type candidacy struct {
 	*campaign
 	changed  chan struct{} // wakes the caller's goroutine
+	checking chan struct{} // is full while a check is in flight, and from the release on
+	hasBegun bool          // a body has been called
 	finished bool          // the body has panicked, or returned without having been told to stop
 
 	mu        sync.Mutex
@@ -32,7 +30,7 @@ type candidacy struct {
 }
 
 func newCandidacy(c *campaign, reg *registration) *candidacy {
-	candidacy := &candidacy{campaign: c, changed: make(chan struct{}, 1)}
+	candidacy := &candidacy{campaign: c, changed: make(chan struct{}, 1), checking: make(chan struct{}, 1)}
 	candidacy.attach(reg)
 	return candidacy
 }
@@ -50,46 +48,55 @@ func (c *candidacy) attach(reg *registration) {
 	notify(c.changed)
 }
 
-// run returns after the release. retry says whether Lead should contend again.
+// run returns after the release, unless a single attempt gives up before its body has begun. retry says
+// whether Lead should contend again.
 func (c *candidacy) run(ctx context.Context, body Body) (retry bool, err error) {
-	// The lease is renewed while the body stops, so renewal outlives ctx.
-	renewCtx, stopRenewing := context.WithCancel(context.WithoutCancel(ctx))
-	renewDone := make(chan struct{})
-	go func() {
-		defer close(renewDone)
-		c.renew(renewCtx)
-	}()
+	release := c.startRenewing(ctx)
+	startCtx, cancel := c.withLockDeadline(ctx)
+	defer cancel()
 	result := errors.New("the body panicked")
 	defer func() {
-		c.awaitResume()
-		stopRenewing()
-		<-renewDone // The resume key must not be used after the DELETE.
-		c.release(context.WithoutCancel(ctx), result)
+		if !c.single || c.hasBegun {
+			release(result)
+			return
+		}
+		select {
+		case <-c.ports.client.inBackground(func() { release(result) }):
+		case <-startCtx.Done():
+		}
 	}()
-	retry, result = c.runBodies(ctx, body)
+	retry, result = c.runBodies(ctx, startCtx, body)
 	return retry, result
 }
 
-// runBodies runs the body. In Lead, a body that was stopped only because time ran short runs again
-// under the same token, once the lease has been renewed.
-func (c *candidacy) runBodies(ctx context.Context, body Body) (retry bool, err error) {
+// runBodies runs the body, unless startCtx ends first. In Lead, a body that was stopped only because time
+// ran short runs again under the same token, once the lease has been renewed.
+func (c *candidacy) runBodies(ctx, startCtx context.Context, body Body) (retry bool, err error) {
 	for {
-		if err := c.awaitLease(ctx); err != nil {
+		if err := c.awaitLease(startCtx); err != nil {
+			if context.Cause(startCtx) == errWaitEnded {
+				return false, errWaitEnded
+			}
 			return !c.single && ctx.Err() == nil && !isPermanent(err), err
 		}
 		bodyCtx, l := c.start(ctx)
 		if l == nil {
 			continue
 		}
+		c.hasBegun = true
 		c.finished = true // Stays set if the body panics, so that the release reports a failure.
 		expired, cause, err := c.runBody(bodyCtx, l, body)
 		noticed := bodyCtx.noticed.Load() || l.checkFailed()
+		isDirect := c.single && !c.scheduled
 		// A body that never saw the stop has done all its work. It has finished if the lease held.
-		if cause == ErrExpiring && !noticed && c.awaitLease(ctx) == nil {
+		if !noticed && (isDirect && !expired && ctx.Err() == nil || cause == ErrExpiring && c.awaitLease(ctx) == nil) {
 			cause = nil
 		}
 		if expired && !noticed && cause != nil {
-			c.log.Warn("tenure: lock was lost before the work ended; another process may have held it meanwhile", "token", l.Token)
+			if isDirect {
+				return false, c.lostError(l.Token, cause, ctx.Err(), err)
+			}
+			c.log.Warn("tenure: "+lostMessage, "token", l.Token)
 		}
 		c.finished = cause == nil
 		// An error that only repeats the reason for the stop is no failure.
@@ -109,6 +116,19 @@ func (c *candidacy) runBodies(ctx context.Context, body Body) (retry bool, err e
 			c.log.Info("tenure: the body was stopped", "token", l.Token, "cause", cause)
 		}
 	}
+}
+
+const lostMessage = "lock was lost before the work ended; another process may have held it meanwhile"
+
+// lostError matches ErrLost, and each of the others that is not nil.
+func (c *candidacy) lostError(token uint64, others ...error) error {
+	err := fmt.Errorf("%w: %s (election %s, token %d)", ErrLost, lostMessage, c.lock.election, token)
+	for _, other := range others {
+		if other != nil && !errors.Is(err, other) {
+			err = fmt.Errorf("%w; %w", err, other)
+		}
+	}
+	return err
 }
 
 // awaitLease waits until the lease is long enough to start a body.
@@ -236,80 +256,6 @@ func (c *candidacy) end(cause error, lost bool) {
 		c.running.cancel(cause)
 	}
 	notify(c.changed)
-}
-
-// awaitResume gives a tenure that is moving time to arrive: only the port that holds it can release it.
-func (c *candidacy) awaitResume() {
-	for timeout := time.After(c.requestTimeout()); ; {
-		c.mu.Lock()
-		moving := !c.connected && c.resumeKey != "" && (c.ended == nil || c.ended == ErrHandOver)
-		c.mu.Unlock()
-		if !moving {
-			return
-		}
-		select {
-		case <-c.changed:
-		case <-timeout:
-			return
-		}
-	}
-}
-
-// release tells the port that no body runs.
-func (c *candidacy) release(ctx context.Context, result error) {
-	c.mu.Lock()
-	reg, token, key := c.reg, c.token, c.resumeKey
-	connected, held := c.connected, c.deadline > now()
-	c.mu.Unlock()
-	defer reg.close()
-	if token == 0 && !connected {
-		return
-	}
-	first, retry := c.releaseQueries(reg, token, key, result)
-	_, err := reg.call(ctx, c.requestTimeout(), http.MethodDelete, c.path+reg.pinned(first), new(struct{}))
-	needsRetry := token != 0 && (held || retry.Has("result"))
-	canRetry := retry.Has("resume") || !hasNothingToRetry(err)
-	if err == nil {
-		// The port ends the stream once its store has the release. Until then, a new attempt would fail.
-		select {
-		case <-reg.ended:
-		case <-time.After(c.requestTimeout()):
-		}
-	} else if needsRetry && canRetry {
-		reg.close()
-		action := "release"
-		if retry.Has("result") {
-			action = "record the result and release"
-		}
-		c.log.Warn("tenure: could not "+action+"; retrying until the lease expires", "token", token, "error", err)
-		c.ports.advance()
-		c.deliver(ctx, action, c.requestTimeout(), http.MethodDelete, c.path+"?"+retry.Encode())
-	}
-}
-
-// releaseQueries builds the parameters of the first DELETE, which goes to reg's port, and of its retries.
-func (c *candidacy) releaseQueries(reg *registration, token uint64, key string, result error) (first, retry url.Values) {
-	first = url.Values{}
-	if token != 0 {
-		first.Set("token", strconv.FormatUint(token, 10))
-		if c.reportsRun() {
-			c.addResult(first, result)
-		}
-	}
-	retry = maps.Clone(first)
-	if key != "" && reg.supports("release") { // With the key, any port can release.
-		retry.Set("resume", key)
-		retry.Set("slot", c.slot)
-		c.addJobOptions(retry)
-	} else if reg.portID != "" {
-		retry.Set("port", reg.portID)
-	}
-	if c.single {
-		first = maps.Clone(retry) // The key also makes the port wait for the store to confirm.
-	} else if c.finished && c.reportsService() {
-		c.addResult(first, result) // Not in a retry: another port would record a job.
-	}
-	return first, retry
 }
 
 func notify(c chan<- struct{}) {

@@ -42,6 +42,7 @@ type Client struct {
 	accessToken string
 	lastGood    int  // index into urls
 	down        bool // an outage has been logged
+	closed      bool
 }
 
 // NewClient validates the options and reads the credential files. It does not connect yet.
@@ -109,7 +110,23 @@ func (c *Client) credentials() (string, *http.Transport) {
 func (c *Client) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.closed = true
 	c.transport.CloseIdleConnections()
+}
+
+// inBackground is for requests that may outlast their call, and so a Close that would miss their connections.
+func (c *Client) inBackground(work func()) (done <-chan struct{}) {
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		work()
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.closed {
+			c.transport.CloseIdleConnections()
+		}
+	}()
+	return ended
 }
 
 // A picker goes through the Client's addresses for one call. It is not safe for concurrent use.
@@ -152,6 +169,9 @@ func (p *picker) isFatal(err error) bool {
 func (p *picker) advance() { p.index = (p.index + 1) % len(p.client.urls) }
 
 func (p *picker) triedAll() bool { return p.failures >= len(p.client.urls) }
+
+// isLastUntried reports whether all addresses but the current one have failed.
+func (p *picker) isLastUntried() bool { return p.failures+1 >= len(p.client.urls) }
 
 // cause records err, and returns the error to report for the last pass over the addresses.
 func (p *picker) cause(err error) error {

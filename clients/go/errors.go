@@ -18,7 +18,8 @@ var (
 	ErrExpiring = errors.New("tenure: the lease is about to expire")
 	// ErrHandOver says that an operator wants another candidate to lead.
 	ErrHandOver = errors.New("tenure: handover requested")
-	// ErrLost says that this process does not lead any more.
+	// ErrLost says that this process does not lead any more. From [Try] or [Once], it can also mean that the
+	// body ran to its end after the lock was lost.
 	ErrLost = errors.New("tenure: leadership has ended")
 )
 
@@ -56,12 +57,15 @@ func hasCode(err error, codes ...string) bool {
 }
 
 // mainCause returns the last error of a port that responded, since that names the cause, or else the
-// last error.
+// last error, if any.
 func mainCause(errs []error) error {
 	for _, err := range slices.Backward(errs) {
 		if errors.As(err, new(*Problem)) && !hasCode(err, "other") {
 			return err
 		}
+	}
+	if len(errs) == 0 {
+		return nil
 	}
 	return errs[len(errs)-1]
 }

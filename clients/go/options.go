@@ -25,6 +25,7 @@ type config struct {
 	kill, withoutPID          bool
 	withoutResult             bool
 	withoutService            bool
+	scheduled                 bool
 	withResult, unknownResult bool
 	tickAfter                 time.Time
 	wait                      time.Duration
@@ -110,7 +111,14 @@ func WithSlotSince(earliest string) Option { return func(c *config) { c.slotSinc
 func WithTickAfter(t time.Time) Option { return func(c *config) { c.tickAfter = t } }
 
 // WithWait lets a [Try] or [Once] wait this long for its turn, or until its slot is taken.
+//
+// A wait above zero also limits the call in an outage: if the body has not begun a second after the wait, the
+// call has failed. Only a Once that may have taken its slot goes on, to learn whether it has.
 func WithWait(wait time.Duration) Option { return func(c *config) { c.wait = wait } }
+
+// WithScheduledRun is for a scheduler's plug-in, whose [Try] or [Once] keeps no caller waiting. An outage is
+// then retried beyond the wait, and a body that outlasts its lock unnoticed is logged.
+func WithScheduledRun() Option { return func(c *config) { c.scheduled = true } }
 
 // WithExpectEvery makes the job overdue after this long without a success; 0 removes its deadline.
 func WithExpectEvery(period time.Duration) Option { return func(c *config) { c.expectEvery = &period } }

@@ -77,7 +77,11 @@ func (c *candidacy) resume(ctx context.Context, key string) *registration {
 		if c.ports.triedAll() {
 			timeout = min(c.ttl/2, retryStoreTimeout)
 		}
-		reg, err := c.register(ctx, url.Values{"resume": {key}}, timeout, timeout+500*time.Millisecond)
+		reg, err := c.probe(ctx, c.requestTimeout())
+		if err == nil {
+			// This request may be closed unread: the release carries the key, and so ends the tenure at any port.
+			err = c.register(ctx, reg, url.Values{"resume": {key}}, timeout, timeout+500*time.Millisecond)
+		}
 		switch {
 		case err == nil:
 			return reg
@@ -113,13 +117,20 @@ func (c *candidacy) checkLoop(ctx context.Context, reg *registration, lastMove t
 			lease
 			Leads bool
 		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case c.checking <- struct{}{}:
+		}
 		sent, err := reg.call(ctx, min(reg.ttl/4, responseTimeout), http.MethodPost, c.path+"/check"+reg.pinned(url.Values{}), &response)
+		<-c.checking
 		if err == nil && response.Leads {
 			c.extend(response.lease, sent)
 		}
 		c.mu.Lock()
 		canMove := c.resumeKey != ""
 		left := c.deadline - now()
+		isFirst := c.single && c.deadline == 0
 		ended := c.ended != nil && c.ended != ErrHandOver
 		c.mu.Unlock()
 		switch {
@@ -130,6 +141,8 @@ func (c *candidacy) checkLoop(ctx context.Context, reg *registration, lastMove t
 			if canMove && !ended && left < reg.ttl/2 && (lastMove == 0 || now()-lastMove > reg.ttl) {
 				return errNotRenewed
 			}
+		case isFirst && !hasCode(err, "no_candidate") && !isPermanent(err):
+			// A single attempt has only this tenure, and perhaps its slot. awaitLease limits these retries.
 		case canMove || left <= 0 || c.ports.isFatal(err):
 			// The check failed. Without a resume key, leaving this port would end the tenure, so in
 			// that case we keep checking until the deadline, unless the error is fatal.
@@ -205,5 +218,6 @@ func (c *candidacy) setToken(token uint64) bool {
 		c.resumeKey = ""
 	}
 	c.token = token // The release must name the latest token.
+	notify(c.changed)
 	return c.deadline-now() < c.reg.ttl/2
 }

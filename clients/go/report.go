@@ -62,9 +62,7 @@ func hasNothingToRetry(err error) bool {
 func (c *campaign) deliver(ctx context.Context, action string, timeout time.Duration, method, path string) {
 	ports := picker{client: c.ports.client, index: c.ports.index}
 	giveUp := now() + c.ttl
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
+	done := ports.client.inBackground(func() {
 		for {
 			var errs []error
 			for range ports.client.urls {
@@ -80,7 +78,7 @@ func (c *campaign) deliver(ctx context.Context, action string, timeout time.Dura
 				return
 			}
 		}
-	}()
+	})
 	select {
 	case <-done:
 	case <-time.After(maxRetryWait):

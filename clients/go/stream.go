@@ -28,7 +28,7 @@ func (e endpoint) openStream(ctx context.Context, method, path string, timeout, 
 		s.idleTimer.Stop()
 		cancel(nil) // closes the connection
 	}
-	defer context.AfterFunc(ctx, s.close)()
+	detach := context.AfterFunc(ctx, s.close)
 	body, err := e.send(streamCtx, method, path)
 	var line []byte
 	if err == nil {
@@ -36,6 +36,9 @@ func (e endpoint) openStream(ctx context.Context, method, path string, timeout, 
 		s.lines.Buffer(nil, maxLineSize)
 		s.lines.Split(scanCompleteLines)
 		line, err = s.next()
+	}
+	if !detach() && err == nil {
+		err = ctx.Err() // A check for a closed stream could reach the next caller with this id.
 	}
 	if err != nil {
 		s.close()

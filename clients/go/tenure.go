@@ -40,6 +40,9 @@ func Lead(ctx context.Context, election string, body Body, options ...Option) er
 //
 // If the body was told to stop, it has not finished, and the error says why. If no port can serve
 // the request, the error is not ErrSkipped: it is unknown whether another process does the work.
+// If the body outlasted its lock without seeing that, the error matches [ErrLost], and also the body's own.
+//
+// If ctx ends before the body has begun, Try returns at once, and frees the lock in the background.
 func Try(ctx context.Context, election string, body Body, options ...Option) error {
 	return withClient(options, func(c *Client) error { return c.Try(ctx, election, body) })
 }

@@ -85,7 +85,7 @@ func (l *Locker) attempt(ctx context.Context, job string, body tenure.Body) erro
 	if err != nil {
 		return err
 	}
-	options := append(l.options(job), tenure.WithResult())
+	options := append(l.options(job), tenure.WithResult(), tenure.WithScheduledRun())
 	if _, reports := l.reporting.Load(job); !reports {
 		options = append(options, tenure.WithUnknownResult())
 	}

@@ -1,0 +1,169 @@
+package tenure
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"tenure.example/tenure/internal/memory"
+	"tenure.example/tenure/internal/testnode"
+)
+
+// interceptedMemory puts intercept in front of a port in memory.
+func interceptedMemory(t *testing.T, intercept func(w http.ResponseWriter, r *http.Request, port http.Handler)) (*memory.Port, Option) {
+	port := memory.NewPort(Version)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { intercept(w, r, port) }))
+	t.Cleanup(server.Close)
+	t.Cleanup(port.Close)
+	return port, WithURLs(server.URL)
+}
+
+// hookedWriter calls before ahead of each write.
+type hookedWriter struct {
+	http.ResponseWriter
+	before func(data []byte)
+}
+
+func (w hookedWriter) Write(data []byte) (int, error) {
+	w.before(data)
+	return w.ResponseWriter.Write(data)
+}
+
+func (w hookedWriter) Flush() { w.ResponseWriter.(http.Flusher).Flush() }
+
+func TestCancelledCallerHoldsNothing(t *testing.T) {
+	for _, test := range []struct {
+		method string
+		wait   time.Duration
+	}{{"PUT", 0}, {"PUT", time.Hour}, {"POST", time.Hour}} {
+		t.Run(fmt.Sprint(test), func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			returned := make(chan struct{})
+			port := interceptedNode(t, func(w http.ResponseWriter, r *http.Request, node http.Handler) {
+				if r.Method == test.method {
+					w = hookedWriter{w, func([]byte) { cancel(); <-returned }}
+				}
+				node.ServeHTTP(w, r)
+			})
+			err := Try(ctx, "e", idle, port, WithTTL(testnode.LongTTL), WithWait(test.wait))
+			close(returned)
+			if err != context.Canceled {
+				t.Error(err)
+			}
+			if err := Try(t.Context(), "e", idle, port, WithID("next"), WithWait(testnode.Timeout/2)); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+func TestStandbyThatIsElectedAsItStopsReleasesItsToken(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var rivalLeaves func()
+	var released atomic.Bool
+	port, urls := interceptedMemory(t, func(w http.ResponseWriter, r *http.Request, port http.Handler) {
+		switch r.Method {
+		case http.MethodPost:
+			cancel()
+		case http.MethodDelete:
+			rivalLeaves()
+			released.Store(r.URL.Query().Has("token"))
+		}
+		port.ServeHTTP(w, r)
+	})
+	rivalLeaves = port.Occupy("e")
+	if err := Lead(ctx, "e", idle, urls, WithTTL(8*time.Second)); err != context.Canceled || !released.Load() {
+		t.Error(err, released.Load())
+	}
+}
+
+func TestWaitLimitsTheCall(t *testing.T) {
+	for _, frozen := range []string{"GET", "PUT", "POST"} {
+		t.Run(frozen, func(t *testing.T) {
+			t.Parallel()
+			thawed := make(chan struct{})
+			defer close(thawed)
+			_, urls := interceptedMemory(t, func(w http.ResponseWriter, r *http.Request, port http.Handler) {
+				if r.Method == frozen || r.Method == http.MethodDelete {
+					<-thawed
+				}
+				port.ServeHTTP(w, r)
+			})
+			err := Try(t.Context(), "e", idle, urls, WithTTL(testnode.LongTTL), WithWait(50*time.Millisecond))
+			if fmt.Sprint(err) != "tenure: the wait ended before the store answered" {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+func TestOutageIsRetriedBeyondTheWaitOnlyForAScheduler(t *testing.T) {
+	var requests atomic.Int32
+	_, urls := interceptedMemory(t, func(w http.ResponseWriter, r *http.Request, port http.Handler) {
+		if r.Method == http.MethodPut && requests.Add(1)%5 != 0 {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			fmt.Fprint(w, `{"code":"no_quorum","detail":"Redis is full"}`)
+			return
+		}
+		port.ServeHTTP(w, r)
+	})
+	err := Try(t.Context(), "e", idle, urls, WithWait(50*time.Millisecond))
+	if text := fmt.Sprint(err); !strings.Contains(text, "the wait ended before") || !strings.Contains(text, "Redis is full") {
+		t.Error(err)
+	}
+	if err := Try(t.Context(), "e", idle, urls, WithWait(50*time.Millisecond), WithScheduledRun()); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestJobKeepsItsSlotThroughALateResponseAndAFailedCheck(t *testing.T) {
+	var checks atomic.Int32
+	_, urls := interceptedMemory(t, func(w http.ResponseWriter, r *http.Request, port http.Handler) {
+		if r.Method == http.MethodPut {
+			time.Sleep(1200 * time.Millisecond)
+		}
+		if r.Method == http.MethodPost && checks.Add(1) == 1 {
+			panic(http.ErrAbortHandler)
+		}
+		port.ServeHTTP(w, r)
+	})
+	if err := Once(t.Context(), "e", "1", idle, urls, WithWait(50*time.Millisecond)); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestUnnoticedLossIsAnError(t *testing.T) {
+	own := errors.New("the query failed")
+	for _, result := range []error{nil, own, context.Canceled} {
+		var log bytes.Buffer
+		_, urls := interceptedMemory(t, func(w http.ResponseWriter, r *http.Request, port http.Handler) { port.ServeHTTP(w, r) })
+		err := Try(t.Context(), "e", func(_ context.Context, l *Leadership) error {
+			l.revoke(ErrHandOver) // The lease runs out after a handover.
+			return result
+		}, urls, WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		if !errors.Is(err, ErrLost) || !strings.Contains(err.Error(), "lock was lost before the work ended") || result != nil && !errors.Is(err, result) || log.Len() > 0 {
+			t.Error(result, err, log.String())
+		}
+	}
+}
+
+func TestUnnoticedStopWithinTheLeaseIsNoError(t *testing.T) {
+	port, urls := interceptedMemory(t, func(w http.ResponseWriter, r *http.Request, port http.Handler) { port.ServeHTTP(w, r) })
+	err := Try(t.Context(), "e", func(ctx context.Context, _ *Leadership) error {
+		port.HandOver("e")
+		testnode.Next(t, ctx.(*bodyContext).Context.Done())
+		return nil
+	}, urls, WithTTL(testnode.LongTTL))
+	if err != nil {
+		t.Error(err)
+	}
+}
