@@ -4,7 +4,7 @@ import java.lang.System.Logger.Level;
 
 /** One run of a body, on a thread of its own. */
 final class BodyRun implements Runnable {
-    /** Called on the {@link EventLoop}. A body has finished if it returned without having been told to stop. */
+    /** Called on the {@link EventLoop}. A body has finished if its caller should get what it returned or threw. */
     interface Listener {
         void onBodyReturned(boolean began, boolean finished, Throwable thrown);
     }
@@ -12,14 +12,14 @@ final class BodyRun implements Runnable {
     private static final ThreadLocal<BodyRun> CURRENT = new ThreadLocal<>();
 
     private final Ports ports;
-    private final String election;
+    private final CandidateSpec spec;
     private final Body<?> body;
     private final Leadership leadership;
     private final Listener listener;
 
-    BodyRun(Ports ports, String election, Body<?> body, Leadership leadership, Listener listener) {
+    BodyRun(Ports ports, CandidateSpec spec, Body<?> body, Leadership leadership, Listener listener) {
         this.ports = ports;
-        this.election = election;
+        this.spec = spec;
         this.body = body;
         this.leadership = leadership;
         this.listener = listener;
@@ -28,7 +28,7 @@ final class BodyRun implements Runnable {
     /** Logs if the calling thread, which is about to wait for this election, runs a body that holds it. */
     static void warnIfNested(Ports ports, String election) {
         BodyRun outer = CURRENT.get();
-        if (outer != null && outer.ports == ports && outer.election.equals(election)) {
+        if (outer != null && outer.ports == ports && outer.spec.election().equals(election)) {
             String text = "this thread is waiting for a lock that it already holds; locks are not reentrant";
             EventLoop.log(Level.WARNING, text + " (election " + election + ")", null);
         }
@@ -40,9 +40,16 @@ final class BodyRun implements Runnable {
         boolean began = leadership.enter();
         Throwable thrown = began ? invokeBody() : null;
         boolean finished = leadership.leave();
+        boolean isLost = began && !finished && leadership.isLostUnnoticed();
+        if (isLost && spec.isDirectCall()) {
+            Throwable error = withLoss(thrown);
+            EventLoop.run(() -> listener.onBodyReturned(true, true, error));
+            return;
+        }
         try {
-            if (began && !finished && leadership.isLostUnnoticed()) {
-                warnOfLoss();
+            if (isLost) {
+                // On this thread: a program that exits after its call would not wait for the log's thread.
+                System.getLogger("tenure").log(Level.WARNING, describeLoss());
             }
         } finally {
             EventLoop.run(() -> listener.onBodyReturned(began, finished, thrown));
@@ -58,10 +65,18 @@ final class BodyRun implements Runnable {
         }
     }
 
-    /** Logs on this thread: a program that exits after its call would not wait for the log's thread. */
-    private void warnOfLoss() {
-        String text = "lock was lost before the work ended; another process may have held it meanwhile (election "
-                + election + ", token " + Long.toUnsignedString(leadership.token()) + ")";
-        System.getLogger("tenure").log(Level.WARNING, text);
+    /** The loss never replaces the body's own exception. */
+    private Throwable withLoss(Throwable thrown) {
+        var loss = new LockLostException(describeLoss());
+        if (thrown == null) {
+            return loss;
+        }
+        thrown.addSuppressed(loss);
+        return thrown;
+    }
+
+    private String describeLoss() {
+        return "lock was lost before the work ended; another process may have held it meanwhile (election "
+                + spec.election() + ", token " + Long.toUnsignedString(leadership.token()) + ")";
     }
 }

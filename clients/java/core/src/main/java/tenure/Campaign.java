@@ -13,7 +13,8 @@ import java.util.concurrent.atomic.AtomicReference;
  * One candidate of one election. It runs one body at a time, and any thread may close it.
  *
  * <p>Interrupting a thread that waits in one of its methods stops the body, too. That method throws {@link
- * InterruptedException} once the body has returned and leadership is released.
+ * InterruptedException} once the body has returned and leadership is released. A single attempt whose body has not
+ * begun ends at once, and frees its lock in the background.
  */
 public final class Campaign implements AutoCloseable {
     private static final long MAX_RETRY_DELAY_SECONDS = 30;
@@ -106,6 +107,7 @@ public final class Campaign implements AutoCloseable {
      * Runs the body once if nobody else leads.
      *
      * @throws TenureException also if no port can serve the request: unknown is not {@link Outcome#SKIPPED}
+     * @throws LockLostException if the body outlasted its lock without seeing that, and threw nothing itself
      */
     public <E extends Exception> Outcome tryLead(Body<E> body) throws E, InterruptedException {
         return Campaign.<E>await(begin(body, true, null));
@@ -169,6 +171,9 @@ public final class Campaign implements AutoCloseable {
             return candidacy.end().get();
         } catch (InterruptedException e) {
             stop(candidacy);
+            if (candidacy.end().isCompletedExceptionally()) {
+                e.addSuppressed(candidacy.end().exceptionNow());
+            }
             throw e;
         } catch (ExecutionException e) {
             if (e.getCause() instanceof Error error) {

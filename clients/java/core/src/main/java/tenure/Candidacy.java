@@ -11,9 +11,6 @@ import java.util.concurrent.Future;
  * {@link EventLoop}; every event updates the state and ends in {@link #reconcile}.
  */
 final class Candidacy implements Registration.Listener {
-    /** One address may be a load balancer for several ports, so a single attempt tries at least this many times. */
-    private static final int MIN_TRIES = 3;
-
     /** The tenure that was granted to this candidate. */
     private static final class Grant {
         final long token;
@@ -39,24 +36,18 @@ final class Candidacy implements Registration.Listener {
     private final CandidateSpec spec;
     private final Body<?> body;
     private final Ports ports;
-    private final FailedPut failedPut;
+    private final Deadline calledAt = Deadline.in(0);
     private Ports.Picker picker;
-    /** A single attempt stops waiting for its turn at {@code waitUntil}, and retrying failed ports at this time. */
-    private Deadline giveUp;
-
-    private Deadline waitUntil;
-    private boolean hasWaitedForId;
+    private Attempt attempt;
     private Registration registration;
     private Grant grant;
     private Leadership running;
     private volatile Thread thread;
     private Future<?> stopTimer = EventLoop.NO_TIMER;
+    private Future<?> deadlineTimer = EventLoop.NO_TIMER;
+    private boolean hasBegun;
+    /** Stays set after the last release. */
     private boolean releasing;
-    /** A slot may be recorded for this candidate although its body has not run. */
-    private boolean inDoubt;
-
-    /** An earlier request may have won the election, although its response never arrived. */
-    private boolean mayHaveWon;
 
     // The earliest times for leaving a port that does not renew, for warning of a switch, and for the next PUT.
     private Deadline nextMove = Deadline.past();
@@ -74,14 +65,15 @@ final class Candidacy implements Registration.Listener {
         this.ports = ports;
         this.spec = spec;
         this.body = body;
-        failedPut = new FailedPut(ports, spec);
     }
 
     void start() {
         EventLoop.run(() -> {
             picker = spec.singleAttempt() ? ports.fromLastGood() : ports.fromFirst();
-            waitUntil = Deadline.in(spec.waitMillis());
-            giveUp = Deadline.in(spec.waitMillis() + Math.min(spec.ttl(), Registration.RETRY_STORE_TIMEOUT));
+            attempt = new Attempt(ports, picker, spec, calledAt);
+            if (attempt.hasDeadline()) {
+                deadlineTimer = EventLoop.after(attempt.untilDeadline() + 1, this::reconcile);
+            }
             reconcile();
         });
     }
@@ -100,7 +92,7 @@ final class Candidacy implements Registration.Listener {
         }
     }
 
-    /** Completes on the loop, after the release. */
+    /** Completes on the loop: after the release, unless it is a single attempt whose body never began. */
     CompletableFuture<Outcome> end() {
         return end;
     }
@@ -126,7 +118,10 @@ final class Candidacy implements Registration.Listener {
     /** Does what the state calls for: releases, opens a registration, starts the body, or tells it to stop. */
     private void reconcile() {
         stopTimer.cancel(false);
-        if (releasing || end.isDone()) {
+        if (spec.singleAttempt() && !hasBegun && running == null) {
+            endIfGivenUp();
+        }
+        if (releasing) {
             return;
         }
         boolean leaving = outcome != null || grant != null && grant.ending;
@@ -139,8 +134,7 @@ final class Candidacy implements Registration.Listener {
         }
         // Resume even while the body is stopping, so that no other candidate leads before it has returned.
         if (registration == null && (grant == null || resumable)) {
-            var current = hasWaitedForId ? spec.withWait(waitUntil.left()) : spec;
-            registration = new Registration(picker.port(), current, this);
+            registration = new Registration(picker.port(), spec, attempt, this);
             long delay = Math.max(picker.backoffMillis(), holdOff.left());
             registration.open(
                     delay, resumable ? grant.key : null, resumable && grant.deadline.left() > 0, !picker.triedAll());
@@ -155,13 +149,26 @@ final class Candidacy implements Registration.Listener {
         }
     }
 
+    /** No body has begun, so the caller need not wait for the release. */
+    private void endIfGivenUp() {
+        // A job finishes its PUT and its first check, or its slot would be spent without a run.
+        boolean mayHaveSlot = spec.slot() != null && (grant != null || registration != null && registration.wasSent());
+        if (outcome == null && attempt.hasDeadline() && attempt.untilDeadline() == 0 && !mayHaveSlot) {
+            finishWith(Outcome.STOPPED, attempt.waitEnded());
+        }
+        if (outcome != null) {
+            result = spec.options().reportsResult() ? RunResult.NOT_STARTED : null;
+            complete();
+        }
+    }
+
     private long stopTime() {
         return registration.ttl() / 5;
     }
 
     private void runBody() {
         running = new Leadership(grant.token, grant.deadline, stopTime());
-        var run = new BodyRun(ports, spec.election(), body, running, this::onBodyReturned);
+        var run = new BodyRun(ports, spec, body, running, this::onBodyReturned);
         thread = EventLoop.thread("tenure-" + spec.election(), run);
         thread.setContextClassLoader(loader);
         try {
@@ -172,6 +179,7 @@ final class Candidacy implements Registration.Listener {
     }
 
     private void onBodyReturned(boolean began, boolean finished, Throwable thrown) {
+        hasBegun |= began;
         grant.ending |= running.handsOver();
         if (began && spec.singleAttempt()) {
             result = running.reported();
@@ -202,8 +210,10 @@ final class Candidacy implements Registration.Listener {
         releasing = true;
         Registration last = registration;
         Registration holder = grant == null || last != null && last.holds(grant.token) ? null : grant.registration;
-        inDoubt |= grant != null;
-        boolean retries = grant != null && (grant.deadline.left() > 0 || result != null && spec.singleAttempt());
+        if (grant != null) {
+            attempt.onTenureReleased();
+        }
+        boolean retries = grant == null || grant.deadline.left() > 0 || result != null && spec.singleAttempt();
         registration = null;
         grant = null;
         release(last, retries, () -> release(holder, retries, this::onReleased));
@@ -218,17 +228,22 @@ final class Candidacy implements Registration.Listener {
     }
 
     private void onReleased() {
-        releasing = false;
         if (outcome != null) {
-            failedPut.end();
+            complete();
+        } else {
+            releasing = false;
+            reconcile();
         }
+    }
+
+    private void complete() {
+        attempt.close();
+        deadlineTimer.cancel(false);
         if (error != null) {
             // Wrapped, or the future would treat a body's CancellationException as its own cancellation.
             end.completeExceptionally(new CompletionException(error));
-        } else if (outcome != null) {
-            end.complete(outcome);
         } else {
-            reconcile();
+            end.complete(outcome);
         }
     }
 
@@ -264,7 +279,7 @@ final class Candidacy implements Registration.Listener {
         grant.idleUntil = null;
         setDeadline(grant.deadline.max(until));
         if (grant.deadline.left() > 0) {
-            failedPut.onLease();
+            attempt.onLease();
         }
         if (!response.text("resume").isEmpty()) {
             grant.key = response.text("resume");
@@ -348,15 +363,13 @@ final class Candidacy implements Registration.Listener {
         } else if (grant != null) {
             grant.ending = true;
         } else if (spec.singleAttempt()) {
-            boolean failed = sent && !cause.isAccessError() && (cause.status() == 0 || cause.status() >= 500);
-            if (cause.status() == 0 || cause.status() >= 500) {
-                failedPut.onFailure(failed);
+            Attempt.End ending = attempt.onFailed(cause, sent);
+            if (ending != null) {
+                finishWith(ending.outcome(), ending.error());
             }
-            mayHaveWon |= failed && !cause.is("no_quorum"); // That response never follows a recorded slot.
-            onAttemptFailed(cause);
         } else if (!isRetryable(cause)) {
             finishWith(Outcome.STOPPED, cause);
-        } else if (isIdRejected(cause) && !cause.is(lastLoggedError)) {
+        } else if (cause.rejectsId() && !cause.is(lastLoggedError)) {
             lastLoggedError = cause.code();
             EventLoop.log(Level.WARNING, spec + " is retrying: " + cause.getMessage(), null);
         }
@@ -389,47 +402,7 @@ final class Candidacy implements Registration.Listener {
         }
     }
 
-    /**
-     * Decides whether a single attempt retries, is skipped, or fails. A refusal counts as a skip only if it cannot have
-     * been caused by an earlier request of this attempt whose response was lost.
-     */
-    private void onAttemptFailed(TenureException cause) {
-        if (outcome != null) {
-            return;
-        }
-        if (cause.is("duplicate") && waitUntil.left() > 0) {
-            hasWaitedForId = true;
-            return; // Another caller of this process has its turn.
-        }
-        boolean exhausted = giveUp.left() == 0 && picker.failures() + 1 >= Math.max(ports.size(), MIN_TRIES);
-        boolean mayHoldId = failedPut.mayHoldId();
-        if (cause.is("duplicate") && mayHoldId) {
-            inDoubt |= exhausted;
-            if (!exhausted) {
-                return; // Probably this attempt's earlier request, which its port is about to withdraw.
-            }
-        }
-        if (cause.is("not_elected") || cause.is("slot_taken") || isIdRejected(cause)) {
-            if (cause.namesOtherSlot(spec.slot()) && spec.options().reportsResult()) {
-                EventLoop.log(Level.WARNING, spec + " is skipping its slot: " + cause.getMessage(), null);
-            }
-            // The conflict may be with this candidate's own earlier request, and then nobody does the work.
-            inDoubt |= mayHaveWon && (mayHoldId || spec.slot() != null);
-            String message = "the body of " + spec + " has not run, and perhaps no other has: an earlier request"
-                    + " was cut off, and now " + cause.getMessage();
-            finishWith(Outcome.SKIPPED, inDoubt ? TenureException.permanent("unknown_outcome", message) : null);
-        } else if (!picker.mayRetry(cause)) {
-            finishWith(Outcome.STOPPED, cause);
-        } else if (exhausted) {
-            finishWith(Outcome.STOPPED, Ports.allUnreachable(picker.mainCause(cause)));
-        }
-    }
-
-    private static boolean isIdRejected(TenureException cause) {
-        return cause.is("duplicate") || cause.is("banned");
-    }
-
     private boolean isRetryable(TenureException cause) {
-        return picker.mayRetry(cause) || isIdRejected(cause);
+        return picker.mayRetry(cause) || cause.rejectsId();
     }
 }

@@ -1,6 +1,5 @@
 package tenure;
 
-import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
@@ -22,8 +21,9 @@ record CandidateSpec(String election, String id, Options options, boolean single
         return singleAttempt ? Long.parseLong(options.parameters().get("wait_ms")) : 0;
     }
 
-    CandidateSpec withWait(long millis) {
-        return new CandidateSpec(election, id, options.patience(Duration.ofMillis(millis)), singleAttempt, slot);
+    /** Whether a caller of the application waits for this single attempt. */
+    boolean isDirectCall() {
+        return singleAttempt && !options.isScheduledRun();
     }
 
     boolean isService() {
@@ -31,13 +31,18 @@ record CandidateSpec(String election, String id, Options options, boolean single
     }
 
     /** Contends, or resumes the tenure of {@code key} if that is not null. */
-    Port.Request put(boolean canResume, String key, long storeTimeoutMillis) {
+    Port.Request put(boolean canResume, String key, long storeTimeoutMillis, long waitLeftMillis) {
         var query = new TreeMap<>(options.parameters());
         query.put("checks", "true");
-        query.put("grant", "true");
+        // A waiting caller gives up by closing its request, and an unread grant would keep the lock for a lease.
+        if (waitMillis() == 0 || key != null) {
+            query.put("grant", "true");
+        }
+        query.put("wait_ms", Long.toString(waitLeftMillis));
         query.put("timeout_ms", Long.toString(storeTimeoutMillis));
         query.put("hang_ms", Long.toString(Math.max(ttl(), Long.parseLong(query.get("hang_ms")))));
         query.putAll(jobParameters());
+        query.remove("scheduled");
         query.remove("service");
         if (isService()) {
             query.put("service", "true");

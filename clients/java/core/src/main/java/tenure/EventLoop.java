@@ -44,6 +44,17 @@ final class EventLoop {
         return THREAD.schedule(guarded, millis, TimeUnit.MILLISECONDS);
     }
 
+    /** Runs the work when the event has happened, or after {@code millis} if that is sooner. */
+    static void await(CompletableFuture<?> event, long millis, Runnable work) {
+        var done = new CompletableFuture<Void>();
+        Future<?> timer = after(millis, () -> done.complete(null));
+        event.thenRun(() -> done.complete(null));
+        done.thenRun(() -> {
+            timer.cancel(false);
+            run(work);
+        });
+    }
+
     static void log(Level level, String message, Throwable cause) {
         if (LOG.getQueue().size() < 1000) {
             LOG.execute(() -> System.getLogger("tenure").log(level, message, cause));

@@ -13,6 +13,7 @@ import java.util.regex.Pattern;
 /** The port of a {@link MemoryStore}. Confined to the {@link EventLoop}. */
 final class MemoryPort implements Port {
     private static final Pattern NAME = Pattern.compile("[A-Za-z0-9._:/@-]{1,255}");
+    private static final String FIRST_LINE = "{\"event\":\"contends\"}";
     private static final long KEEPALIVE_MILLIS = 5_000;
 
     private static MemoryPort shared;
@@ -84,6 +85,7 @@ final class MemoryPort implements Port {
                 response.accept(new Json(Map.of()));
             } else {
                 boolean leads = connection.token > 0 && !connection.lost;
+                connection.hasPromise |= leads;
                 response.accept(new Json(
                         Map.of("leads", leads, "token", connection.token, "valid_ms", connection.number("ttl_ms"))));
             }
@@ -104,11 +106,12 @@ final class MemoryPort implements Port {
                     problem(409, "duplicate", connection.id() + " is already in use", "give it an id of its own"));
         } else {
             election.candidates.add(connection);
-            connection.send("{\"event\":\"contends\"}");
-            election.elect();
-            if (request.query().containsKey("wait_ms")) {
+            if (connection.isSingleAttempt()) {
                 EventLoop.after(connection.number("wait_ms"), connection::onWaitTimeout);
+            } else {
+                connection.send(FIRST_LINE);
             }
+            election.elect();
         }
         return connection;
     }
@@ -147,6 +150,9 @@ final class MemoryPort implements Port {
                     slot = wanted == null ? slot : wanted;
                     leader = next;
                     next.token = ++lastToken;
+                    if (next.isSingleAttempt()) {
+                        next.send(FIRST_LINE); // As at a real port, its response starts only when it leads.
+                    }
                     next.sendEvent("elected");
                 }
             }
@@ -171,6 +177,7 @@ final class MemoryPort implements Port {
         final Consumer<TenureException> end;
         Future<?> keepalive = EventLoop.after(KEEPALIVE_MILLIS, this::sendKeepalive);
         long token;
+        boolean hasPromise;
         boolean lost;
         boolean closed;
 
@@ -183,6 +190,10 @@ final class MemoryPort implements Port {
 
         String id() {
             return request.path().get(3);
+        }
+
+        boolean isSingleAttempt() {
+            return request.query().containsKey("wait_ms");
         }
 
         long number(String name) {
@@ -236,9 +247,11 @@ final class MemoryPort implements Port {
             closed = true;
             keepalive.cancel(false);
             election.observers.remove(this);
-            // A leader's body may still run: only its DELETE frees the election.
+            // A leader that was promised time may still run its body: only its DELETE frees the election.
             if (election.leader != this) {
                 election.candidates.remove(this);
+            } else if (!hasPromise) {
+                leave();
             }
         }
     }

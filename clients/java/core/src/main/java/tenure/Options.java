@@ -48,7 +48,12 @@ public final class Options {
         return with("hang_ms", millis("hang", length, 10));
     }
 
-    /** How long {@link Campaign#tryLead} and {@link Campaign#oncePer} wait for their turn; 0 by default. */
+    /**
+     * How long {@link Campaign#tryLead} and {@link Campaign#oncePer} wait for their turn; 0 by default.
+     *
+     * <p>A wait above zero also limits the call in an outage: if the body has not begun a second after the wait, the
+     * call has failed. Only a job that may have taken its slot goes on, to learn whether it has.
+     */
     public Options patience(Duration length) {
         return with("wait_ms", millis("patience", length, 0));
     }
@@ -106,6 +111,14 @@ public final class Options {
         return with("service", isService);
     }
 
+    /**
+     * For a scheduler's plug-in, whose single attempts keep no caller waiting. An outage is then retried beyond the
+     * wait, and a body that outlasts its lock unnoticed is logged, in place of a {@link LockLostException}.
+     */
+    public Options scheduledRun(boolean isScheduled) {
+        return with("scheduled", isScheduled);
+    }
+
     private Options with(String name, Object value) {
         var changed = new HashMap<>(parameters);
         changed.put(name, value.toString());
@@ -126,6 +139,10 @@ public final class Options {
 
     boolean isService() {
         return !"false".equals(parameters().get("service"));
+    }
+
+    boolean isScheduledRun() {
+        return "true".equals(parameters().get("scheduled"));
     }
 
     boolean sendsPid() {

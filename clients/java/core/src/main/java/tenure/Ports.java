@@ -44,10 +44,6 @@ final class Ports {
         all.forEach(Port::close);
     }
 
-    int size() {
-        return all.size();
-    }
-
     /** Begins with the first port, which should be the nearest. */
     Picker fromFirst() {
         return new Picker(0);
@@ -91,6 +87,11 @@ final class Ports {
 
         boolean triedAll() {
             return failures >= all.size();
+        }
+
+        /** Whether all ports but the current one have failed. */
+        boolean isLastUntried() {
+            return failures + 1 >= all.size();
         }
 
         /** An access error is final only if every port gives one, and none has worked before. */

@@ -1,6 +1,5 @@
 package tenure;
 
-import java.lang.System.Logger.Level;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
@@ -22,14 +21,14 @@ final class Registration {
     /** A healthy port writes a line at least every 15 s. */
     private static final long IDLE_TIMEOUT = 30_000;
     /** Timeout of a request on which no lease depends. */
-    private static final long REQUEST_TIMEOUT = 2_000;
+    static final long REQUEST_TIMEOUT = 2_000;
 
     /** How long a port may wait for its store: briefly while other addresses are untried. */
     private static final long FIRST_STORE_TIMEOUT = 1_500;
 
     static final long RETRY_STORE_TIMEOUT = 5_000;
-    /** How long the caller waits for the retries of a release. They then go on in the background. */
-    private static final long MAX_RETRY_WAIT = 5_000;
+    /** How long a release waits for a check that is in flight. */
+    private static final long MAX_CHECK_WAIT = 500;
 
     private static final long MAX_LEASE_MILLIS = 86_400_000;
 
@@ -60,7 +59,13 @@ final class Registration {
 
     private final Port port;
     private final CandidateSpec spec;
+    private final Attempt attempt;
     private final Listener listener;
+    // What a release may have to wait for. These three also complete when the stream is closed.
+    private final CompletableFuture<Void> firstLine = new CompletableFuture<>();
+    private final CompletableFuture<Long> lateToken = new CompletableFuture<>();
+    private final CompletableFuture<Void> streamEnd = new CompletableFuture<>();
+    private CompletableFuture<Void> lastCheck = CompletableFuture.completedFuture(null);
     private Port.Stream stream;
     private Future<?> timeoutTimer = EventLoop.NO_TIMER;
     private Future<?> nextCheck = EventLoop.NO_TIMER;
@@ -78,16 +83,15 @@ final class Registration {
     private int failedChecks;
     /** The port has accepted the {@code PUT}. */
     private boolean registered;
-    /** A check is in flight. */
-    private boolean checking;
+    /** The {@code PUT} has asked for time in its first line. */
+    private boolean asksForGrant;
     /** The release has begun, so the listener gets no more events. */
     private boolean leaving;
     /** The stream is closed. A release may still be in progress. */
     private boolean closed;
-    /** Completes an accepted release when the stream ends or times out. */
-    private Runnable afterEnd;
 
-    Registration(Port port, CandidateSpec spec, Listener listener) {
+    Registration(Port port, CandidateSpec spec, Attempt attempt, Listener listener) {
+        this.attempt = attempt;
         this.port = port;
         this.spec = spec;
         this.listener = listener;
@@ -103,12 +107,16 @@ final class Registration {
     void open(long delay, String key, boolean urgent, boolean firstPass) {
         long limit = firstPass ? FIRST_STORE_TIMEOUT : RETRY_STORE_TIMEOUT;
         long storeTimeout = urgent ? Math.min(limit, firstPass ? ttl / 5 : ttl / 2) : limit;
-        long firstLine = storeTimeout + (urgent ? 500 : FIRST_LINE_TIMEOUT + spec.waitMillis());
-        Consumer<Json> put = info -> put(info, key, storeTimeout, firstLine);
+        long lineWait = storeTimeout + (urgent ? 500 : FIRST_LINE_TIMEOUT + spec.waitMillis());
+        // A tenure that moves is past the wait, and its limits.
+        boolean isNew = key == null;
+        Consumer<Json> put = info -> put(info, key, isNew ? attempt.storeTimeout(limit) : storeTimeout, lineWait);
         Consumer<TenureException> onFailure =
                 cause -> fail(cause.status() == 404 ? TenureException.noApi(port) : cause);
-        long millis = urgent ? Math.min(ttl / 4, REQUEST_TIMEOUT) : REQUEST_TIMEOUT;
-        timeoutTimer = EventLoop.after(delay, () -> port.call(Port.Request.get(), millis, put, onFailure));
+        long usual = urgent ? Math.min(ttl / 4, REQUEST_TIMEOUT) : REQUEST_TIMEOUT;
+        long millis = isNew ? attempt.probeTimeout(usual) : usual;
+        timeoutTimer = EventLoop.after(
+                isNew ? attempt.backoff(delay) : delay, () -> port.call(Port.Request.get(), millis, put, onFailure));
     }
 
     /**
@@ -121,6 +129,10 @@ final class Registration {
             int tries,
             BiConsumer<Json, Deadline> onResponse,
             Consumer<TenureException> onFailure) {
+        if (leaving && request.method().equals("POST")) {
+            lastCheck.complete(null); // No check may follow the DELETE.
+            return;
+        }
         Deadline sent = Deadline.in(0);
         port.call(request, timeout.left(), response -> onResponse.accept(response, sent), cause -> {
             if (!cause.is("wrong_port") || timeout.left() == 0) {
@@ -168,7 +180,9 @@ final class Registration {
             return;
         }
         putSent = Deadline.in(0);
-        stream = port.open(spec.put(canResume, key, storeTimeout), this::read, this::fail);
+        var request = spec.put(canResume, key, storeTimeout, attempt.waitMillis());
+        asksForGrant = request.query().containsKey("grant");
+        stream = port.open(request, this::read, this::fail);
         resetTimeout(firstLineTimeout);
     }
 
@@ -179,7 +193,7 @@ final class Registration {
     }
 
     private void read(String line) {
-        if (leaving || line.isBlank()) {
+        if (line.isBlank()) {
             return;
         }
         Json event = Json.parse(line);
@@ -187,19 +201,22 @@ final class Registration {
             fail(TenureException.unreachable(port, "a line of its response is not JSON"));
             return;
         }
-        resetTimeout(IDLE_TIMEOUT + ttl);
         Long namedToken = event.number("token");
+        if (event.text("event").equals("contends")) {
+            accept(event, namedToken);
+        }
+        if (leaving) {
+            if (event.text("event").equals("elected") && namedToken != null && !namedToken.equals(token)) {
+                lateToken.complete(namedToken);
+            }
+            return;
+        }
+        resetTimeout(IDLE_TIMEOUT + ttl);
         switch (event.text("event")) {
             case "contends" -> {
-                registered = true;
-                ttl = millisField(event, "ttl_ms", ttl);
-                hang = millisField(event, "hang_ms", ttl);
-                portId = event.text("port");
                 scheduleCheck(hang / 4);
                 listener.onRegistered();
                 if (namedToken != null) {
-                    token = namedToken;
-                    keepKey(event);
                     Deadline until = putSent.plus(millisField(event, "valid_ms", 0));
                     scheduleCheck(until.left() < ttl / 2 ? 0 : ttl / 8);
                     listener.onGranted(namedToken, event, until);
@@ -232,6 +249,18 @@ final class Registration {
         }
     }
 
+    private void accept(Json line, Long namedToken) {
+        registered = true;
+        ttl = millisField(line, "ttl_ms", ttl);
+        hang = millisField(line, "hang_ms", ttl);
+        portId = line.text("port");
+        if (namedToken != null) {
+            token = namedToken;
+            keepKey(line);
+        }
+        firstLine.complete(null);
+    }
+
     private void keepKey(Json lease) {
         if (capabilities.contains("release")
                 && token.equals(lease.number("token"))
@@ -247,13 +276,13 @@ final class Registration {
 
     private void scheduleCheck(long millis) {
         nextCheck.cancel(false);
-        if (!checking && !leaving && !closed) {
+        if (lastCheck.isDone() && !leaving && !closed) {
             nextCheck = EventLoop.after(millis, this::check);
         }
     }
 
     private void check() {
-        checking = true;
+        lastCheck = new CompletableFuture<>();
         Long tokenAtSend = token;
         Deadline timeout = Deadline.in(Math.min(ttl / 4, FIRST_LINE_TIMEOUT));
         callPinned(
@@ -265,7 +294,7 @@ final class Registration {
     }
 
     private void onChecked(Long tokenAtSend, Deadline sent, Json response) {
-        checking = false;
+        lastCheck.complete(null);
         failedChecks = 0;
         if (leaving || closed) {
             return;
@@ -283,7 +312,7 @@ final class Registration {
     }
 
     private void onCheckFailed(TenureException cause) {
-        checking = false;
+        lastCheck.complete(null);
         if (leaving || closed) {
             return;
         }
@@ -302,8 +331,6 @@ final class Registration {
         close();
         if (!leaving) {
             listener.onBroken(cause);
-        } else if (afterEnd != null) {
-            afterEnd.run();
         }
     }
 
@@ -314,89 +341,87 @@ final class Registration {
         if (stream != null) {
             stream.close();
         }
+        List.of(firstLine, lateToken, streamEnd).forEach(event -> event.complete(null));
     }
 
     /** Tells the port that no body runs. If that fails, it is retried at {@code retryAt}, unless that is null. */
     void release(RunResult result, Ports.Picker retryAt, Runnable then) {
         leaving = true;
-        timeoutTimer.cancel(false);
         nextCheck.cancel(false);
+        if (asksForGrant && !firstLine.isDone()) {
+            // A port keeps an unread grant for a whole lease. So it is read, and released in the background.
+            firstLine.thenRun(() -> EventLoop.run(() -> release(result, retryAt, () -> {})));
+            EventLoop.run(then);
+            return;
+        }
+        timeoutTimer.cancel(false);
+        if (!registered) {
+            close();
+        }
+        // A single attempt's token follows its first line at once.
+        long tokenWait = token == null && spec.singleAttempt() ? REQUEST_TIMEOUT : 0;
+        Runnable send = () -> {
+            token = token == null ? lateToken.getNow(null) : token;
+            sendRelease(result, retryAt, then);
+        };
+        // A check that the DELETE overtook could promise time to the next caller with this id.
+        EventLoop.await(lastCheck, MAX_CHECK_WAIT, () -> EventLoop.await(lateToken, tokenWait, send));
+    }
+
+    private void sendRelease(RunResult result, Ports.Picker retryAt, Runnable then) {
         Runnable end = () -> {
             close();
             then.run();
         };
-        // Without the connection, a DELETE that names no token could hit another process with this id.
-        if (token == null && (closed || !registered)) {
-            close();
-            EventLoop.run(then);
+        // Without the connection, a DELETE that names no token could hit another caller with this id.
+        if (token == null && closed) {
+            end.run();
             return;
         }
-        Long namedToken = token;
         // The first DELETE carries the result of a job or a service. A retry carries only a job's, because another
         // port would record a service's result as a job's.
         RunResult runResult = spec.singleAttempt() ? result : null;
         delete(spec.isService() ? result : runResult, end, cause -> {
-            // We were elected while the DELETE was in flight, so repeat it with the new token. Trust only a token
-            // from our own stream: another process may have the same id.
-            if (cause.is("token_changed") && !closed && token != null && !token.equals(namedToken)) {
-                delete(null, end, again -> end.run());
-                return;
-            }
-            // Do not retry if we held no tenure, or if the only port that could release it no longer has it.
-            if (namedToken == null || retryAt == null || releaseKey == null && isDropped(cause)) {
+            if (cause.is("token_changed") && !closed && (token == null || hasNewToken())) {
+                EventLoop.await(lateToken, REQUEST_TIMEOUT, () -> releaseNewToken(end));
+            } else if (token == null || retryAt == null || releaseKey == null && ReleaseRetry.isDropped(cause)) {
+                // We held no tenure, or the only port that could release it no longer has it.
                 end.run();
-                return;
-            }
-            close();
-            // Without a key, only the port that holds the tenure can release it.
-            var request = spec.delete(releaseKey == null ? portId : "", token, runResult, releaseKey);
-            String text = describeFailure(request, cause) + ". Retrying until its lease expires";
-            EventLoop.log(Level.WARNING, text, null);
-            retryAt.failed(cause);
-            // The caller continues when the retries end, or after MAX_RETRY_WAIT if that is sooner.
-            var done = new CompletableFuture<Void>();
-            Future<?> timer = EventLoop.after(MAX_RETRY_WAIT, () -> done.complete(null));
-            done.thenRun(() -> timer.cancel(false)).thenRun(() -> EventLoop.run(then));
-            retry(request, retryAt, Deadline.in(ttl), done);
-        });
-    }
-
-    private String describeFailure(Port.Request delete, TenureException cause) {
-        String action = delete.query().containsKey("result") ? "record the result and release" : "release";
-        return spec + " could not " + action + ": " + cause.getMessage();
-    }
-
-    private static boolean isDropped(TenureException cause) {
-        return cause.is("no_candidate") || cause.is("token_changed");
-    }
-
-    private void retry(Port.Request request, Ports.Picker picker, Deadline giveUp, CompletableFuture<Void> done) {
-        picker.port().call(request, REQUEST_TIMEOUT, response -> done.complete(null), cause -> {
-            TenureException mainCause = picker.failed(cause);
-            if (isDropped(cause)) {
-                done.complete(null);
-            } else if (giveUp.left() == 0 && picker.triedAll()) {
-                EventLoop.log(Level.WARNING, describeFailure(request, mainCause), null);
-                done.complete(null);
             } else {
-                EventLoop.after(picker.backoffMillis(), () -> retry(request, picker, giveUp, done));
+                close();
+                // Without a key, only the port that holds the tenure can release it.
+                var request = spec.delete(releaseKey == null ? portId : "", token, runResult, releaseKey);
+                new ReleaseRetry(spec, request, retryAt, ttl).start(cause, then);
             }
         });
+    }
+
+    private boolean hasNewToken() {
+        Long late = lateToken.getNow(null);
+        return late != null && !late.equals(token);
+    }
+
+    /** We were elected while the DELETE was in flight. Only our own stream counts: another process may have this id. */
+    private void releaseNewToken(Runnable end) {
+        if (hasNewToken()) {
+            token = lateToken.join();
+            releaseKey = null;
+            delete(null, end, _ -> end.run());
+        } else {
+            end.run();
+        }
     }
 
     private void delete(RunResult result, Runnable end, Consumer<TenureException> onFailure) {
         // With the key, the port waits for the store to confirm the release. Only a single attempt needs that.
         var request = spec.delete(portId, token, result, spec.singleAttempt() ? releaseKey : null);
-        callPinned(request, Deadline.in(REQUEST_TIMEOUT), 1, (response, sent) -> awaitEnd(end), onFailure);
-    }
-
-    /** The port ends the stream once its store has the release. Until then, a new attempt would fail. */
-    private void awaitEnd(Runnable end) {
-        if (closed) {
-            end.run();
-        } else {
-            afterEnd = end;
-            resetTimeout(Math.min(ttl / 4, REQUEST_TIMEOUT));
-        }
+        // The port ends the stream once its store has the release. Until then, a new attempt would fail.
+        long endWait = Math.min(ttl / 4, REQUEST_TIMEOUT);
+        callPinned(
+                request,
+                Deadline.in(REQUEST_TIMEOUT),
+                1,
+                (_, _) -> EventLoop.await(streamEnd, endWait, end),
+                onFailure);
     }
 }

@@ -10,6 +10,7 @@ import java.util.Map;
 record RunResult(String result, String error) {
     static final RunResult UNKNOWN = new RunResult("unknown", null);
     static final RunResult STOPPED = new RunResult("failed", "it was told to stop");
+    static final RunResult NOT_STARTED = new RunResult("failed", "its caller gave up before it began");
     private static final int MAX_ERROR_LENGTH = 200;
 
     static RunResult of(Throwable error) {

@@ -2,8 +2,8 @@ package tenure;
 
 import java.util.Set;
 
-/** A port rejected a request, none responds, or a setting is invalid. The message includes advice. */
-public final class TenureException extends RuntimeException {
+/** A port rejected a request, none responds, a setting is invalid, or a lock was lost. The message includes advice. */
+public sealed class TenureException extends RuntimeException permits LockLostException {
     static final String UNREACHABLE = "unreachable";
     private static final Set<String> ACCESS_ERRORS =
             Set.of("certificate", "settings", "unauthorized", "other_user", "other_host", "other", "unsupported");
@@ -14,7 +14,7 @@ public final class TenureException extends RuntimeException {
     private final boolean retryable;
     private String slot = "";
 
-    private TenureException(String code, String message, int status, boolean retryable) {
+    TenureException(String code, String message, int status, boolean retryable) {
         super(message);
         this.code = code;
         this.status = status;
@@ -73,6 +73,10 @@ public final class TenureException extends RuntimeException {
 
     boolean is(String expected) {
         return code.equals(expected);
+    }
+
+    boolean rejectsId() {
+        return is("duplicate") || is("banned");
     }
 
     /** The HTTP status; 0 if there was none. */

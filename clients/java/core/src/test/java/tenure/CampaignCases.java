@@ -199,6 +199,59 @@ abstract class CampaignCases {
     }
 
     @Test
+    void unnoticedLossIsAnErrorThatNeverReplacesTheBodysOwn() throws Exception {
+        var own = new IOException("the query failed");
+        try (var warnings = new Warnings()) {
+            var lost = assertThrows(LockLostException.class, () -> campaign("a").tryLead(it -> loseUnnoticed(it)));
+            assertTrue(lost.getMessage().contains("lock was lost before the work ended"), lost.getMessage());
+            var patient = Node.LONG.patience(Duration.ofMinutes(1));
+            Body<Exception> failing = leadership -> {
+                loseUnnoticed(leadership);
+                throw own;
+            };
+            assertSame(
+                    own,
+                    assertThrows(
+                            IOException.class, () -> campaign(patient.id("b")).tryLead(failing)));
+            assertEquals(LockLostException.class, own.getSuppressed()[0].getClass());
+            assertEquals(0, warnings.count("lock was lost"));
+            assertEquals(
+                    Outcome.STOPPED,
+                    campaign(patient.id("c").scheduledRun(true)).tryLead(this::loseUnnoticed));
+            assertEquals(1, warnings.count("lock was lost"));
+        }
+    }
+
+    /** Waits without consuming the interrupt. */
+    private void loseUnnoticed(Leadership leadership) {
+        Events.inBackground(() -> {
+                    lose();
+                    Events.until("the lock is lost", leadership::isLostUnnoticed);
+                    return null;
+                })
+                .join();
+    }
+
+    @Test
+    void waiterThatIsInterruptedAsItsTurnComesHoldsNothing() throws Exception {
+        var patient = Node.LONG.patience(Duration.ofSeconds(30));
+        for (int round = 0; round < 20; round++) {
+            var caller = new CompletableFuture<Thread>();
+            var ended = new CompletableFuture<CompletableFuture<Outcome>>();
+            var waiter = campaign(patient.id("b"));
+            assertEquals(Outcome.FINISHED, campaign(patient.id("a")).tryLead(_ -> {
+                ended.complete(Events.inBackground(() -> {
+                    caller.complete(Thread.currentThread());
+                    return waiter.tryLead(_ -> {});
+                }));
+                awaitWaiting("b");
+            }));
+            caller.get().interrupt();
+            ended.get().handle((_, _) -> null).get();
+        }
+    }
+
+    @Test
     void threadThatWaitsForItsOwnLockIsWarned() throws Exception {
         String text = "already holds; locks are not reentrant (election " + election;
         Client client = client();

@@ -11,6 +11,7 @@ import java.net.http.HttpClient;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
@@ -212,6 +213,40 @@ class NodeTest extends CampaignCases {
             proxy.lose("\"contends\"");
             var error = assertThrows(TenureException.class, () -> campaign.oncePer("1", it -> fail()));
             assertEquals("unknown_outcome", error.code());
+        }
+    }
+
+    @Test
+    void waitLimitsTheCall() throws Exception {
+        var options = Node.LONG.patience(Duration.ofMillis(50));
+        for (String request : List.of("GET /v1 ", "PUT /v1/", "POST /v1/")) {
+            try (var proxy = new TcpProxy(node);
+                    var campaign = proxy.client().campaign(election, options)) {
+                proxy.blackhole(request);
+                var error = assertThrows(TenureException.class, () -> campaign.tryLead(_ -> fail()));
+                assertTrue(error.getMessage().startsWith("the wait ended before the store answered"), request);
+                assertFalse(error.getMessage().contains("TENURE_HTTP"), error.getMessage());
+                assertEquals("unreachable", error.code());
+                var next = client.campaign(election, Node.LONG.id("next").patience(Duration.ofSeconds(30)));
+                assertEquals(Outcome.FINISHED, next.tryLead(_ -> {}));
+            }
+        }
+    }
+
+    @Test
+    void outageIsRetriedBeyondTheWaitOnlyForAScheduler() throws Exception {
+        var options = Node.LONG.patience(Duration.ofMillis(50));
+        try (var proxy = new TcpProxy(node)) {
+            proxy.cut();
+            var direct = proxy.client().campaign(election, options);
+            var error = assertThrows(TenureException.class, () -> direct.tryLead(_ -> fail()));
+            assertTrue(error.getMessage().matches("the wait ended before.*" + proxy.url() + ".*"), error.getMessage());
+            int before = proxy.connections();
+            var scheduled = proxy.client().campaign(election, options.scheduledRun(true));
+            var outcome = Events.inBackground(() -> scheduled.tryLead(_ -> {}));
+            Events.until("it has retried", () -> proxy.connections() > before + 4);
+            proxy.heal();
+            assertEquals(Outcome.FINISHED, outcome.get());
         }
     }
 

@@ -77,7 +77,7 @@ class SettingsTest {
     @Test
     void resumeDoesNotTakeTheSlotAgain() {
         var application = new CandidateSpec("e", "a", Options.defaults(), true, "slot");
-        var names = new HashSet<>(application.put(true, "key", 1).query().keySet());
+        var names = new HashSet<>(application.put(true, "key", 1, 0).query().keySet());
         names.retainAll(Set.of("slot", "wait_ms", "resumable", "resume"));
         assertEquals(Set.of("resume"), names);
     }

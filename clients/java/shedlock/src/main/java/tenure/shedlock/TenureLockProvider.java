@@ -70,7 +70,7 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
         this.client = Objects.requireNonNull(client, "client");
         recordsTasks = Objects.requireNonNull(options, "options").reportsResult();
         // A tenure is no run until lockAtLeastFor has let its task start.
-        this.options = options.reportsResult(false);
+        this.options = options.reportsResult(false).scheduledRun(true);
     }
 
     /**
