@@ -8,6 +8,7 @@ use super::{
     StoreAdapter, StoreOperation, StoreResponse,
     entry::PendingEnd,
     operations::PendingOperation,
+    waiter::Position,
 };
 use crate::{
     CandidateId, ElectionName, Moment, RequestId, SessionId, Token,
@@ -175,7 +176,7 @@ impl StoreAdapter {
             && entry.reports.received_at().is_none_or(|at| at + poll_interval <= now);
         if matches!(result, Err(StoreError::Refused { .. })) {
             // Stop renewing this waiter's place. A free lock is then no longer reported as kept for others.
-            self.set_position(election, None, now);
+            self.set_position(election, Position::Outside, now);
         }
         let Some(state) = result.as_ref().ok().and_then(StoreResponse::state).cloned() else {
             return self.retry_later(election, now);
@@ -193,7 +194,9 @@ impl StoreAdapter {
             return self.extend_grant(acquire.clone(), token, state, now);
         }
         let is_queued = token.is_none() && !matches!(result, Ok(StoreResponse::Blocked(_)));
-        self.set_position(election, is_queued.then_some(state.position), now);
+        let position =
+            if is_queued { Position::from_store(state.position) } else { Position::Outside };
+        self.set_position(election, position, now);
         let entry = self.entry(election);
         entry.candidacy.held_tenure = token.map(|token| (token, operation_id));
         let has_changed = entry.record_state(state, now) || token.is_some();

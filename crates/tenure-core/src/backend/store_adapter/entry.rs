@@ -5,9 +5,8 @@ use core::time::Duration;
 use super::{
     super::{AcquireRequest, ElectionState, ElectionUpdate, HeldLease, LeaderRequest},
     StoreOperation,
-    lock_queue::QueueState,
     reports::ReportTracker,
-    standby::Listing,
+    waiter::Waiter,
 };
 use crate::{
     CandidateId, ElectionName, Moment, RequestId, Revision, SessionId, Token,
@@ -51,9 +50,7 @@ pub(super) struct ElectionEntry {
     /// `None` while this election is not followed.
     pub(super) followed_since: Option<Moment>,
     pub(super) candidacy: Candidacy,
-    /// Set while this process is announced as a standby.
-    pub(super) listing: Option<Listing>,
-    pub(super) queue: QueueState,
+    pub(super) waiter: Waiter,
     pub(super) reports: ReportTracker,
 
     // An election has one store operation at a time. These fields select the next one.
@@ -141,6 +138,24 @@ impl ElectionEntry {
         sessions.is_some_and(|(holder, own)| holder.process != own.session.process)
     }
 
+    /// Whether a waiter should follow up this result of a read with an acquisition.
+    ///
+    /// A read does not show whom a handover names, so any waiter tries if it sees the same vacancy twice.
+    pub(super) fn may_have_turn(&self, state: &ElectionState) -> bool {
+        match &state.holder {
+            Some((holder, _)) => self
+                .candidacy
+                .acquire
+                .as_ref()
+                .is_some_and(|it| it.session.process == holder.process),
+            None if state.position == 1 => true,
+            None => self
+                .reports
+                .last_state()
+                .is_some_and(|last| last.holder.is_none() && last.revision == state.revision),
+        }
+    }
+
     /// After a handover, this process defers until another one has led. That tenure may begin and end between
     /// two polls, which then both show a vacancy, the second with a higher revision. End the deferral at once
     /// in that case: the election may now be reserved for this process.
@@ -155,10 +170,10 @@ impl ElectionEntry {
 
     /// Records the state reported by the store. Returns whether it changed.
     pub(super) fn record_state(&mut self, state: ElectionState, now: Moment) -> bool {
-        let is_kept_for_others = state.holder.is_none() && self.queue.is_behind_others();
+        let is_kept_for_others = state.holder.is_none() && self.waiter.is_queued();
         let changed = self.reports.record(state, is_kept_for_others, now);
         if changed {
-            self.queue.changed_at = now;
+            self.waiter.on_lock_changed(now);
         }
         changed
     }

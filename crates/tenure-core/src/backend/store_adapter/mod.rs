@@ -34,6 +34,7 @@ mod standby;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod waiter;
 
 use alloc::{
     collections::{BTreeMap, VecDeque},
@@ -302,7 +303,7 @@ impl StoreAdapter {
         entry.is_dirty = true;
         // Every waiter in a lock's queue gets the hint, but only the first has to act at once. The
         // others delay their poll by their position. A hint never postpones a poll that is scheduled.
-        let poll_at = if has_place { now + entry.queue.delay_after_hint() } else { now };
+        let poll_at = if has_place { now + entry.waiter.delay_after_hint() } else { now };
         let earlier_poll = self.timers.get(election).filter(|at| has_place && *at < poll_at);
         self.timers.set(election, earlier_poll.or(Some(poll_at)));
     }

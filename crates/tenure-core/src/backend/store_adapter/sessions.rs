@@ -219,7 +219,7 @@ impl StoreAdapter {
         for request in pending_requests {
             self.refuse(request, Refusal::NoSession { session });
         }
-        let announced = self.entries.iter().filter(|(_, entry)| entry.listing.is_some());
+        let announced = self.entries.iter().filter(|(_, entry)| entry.waiter.is_listed());
         for election in announced.map(|(election, _)| election.clone()).collect::<Vec<_>>() {
             self.update_announcement(&election, now);
         }

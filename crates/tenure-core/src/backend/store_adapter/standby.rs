@@ -5,35 +5,15 @@
 use core::time::Duration;
 
 use super::{
-    super::{AcquireRequest, Announcement, AnnouncementKind},
+    super::{Announcement, AnnouncementKind},
     StoreAdapter,
     entry::ElectionEntry,
-    lock_queue::PLACE_RENEW_INTERVAL,
+    waiter::Position,
 };
 use crate::{ElectionName, Moment, timing::Ttl};
 
-/// A standby announces itself with its first poll after this time.
-const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(25);
 /// With more elections than this, standbys and observers poll together.
 const MAX_SEPARATE_POLLS: usize = 16;
-
-/// The candidate that the store lists as a standby.
-#[derive(Debug)]
-pub(super) struct Listing {
-    request: AcquireRequest,
-    is_place: bool,
-    renew_at: Moment,
-}
-
-impl ElectionEntry {
-    pub(super) fn is_listed_with_place(&self) -> bool {
-        self.listing.as_ref().is_some_and(|listing| listing.is_place)
-    }
-
-    fn is_announcement_due(&self, has_place: bool, now: Moment) -> bool {
-        self.listing.as_ref().is_none_or(|it| it.renew_at <= now || it.is_place != has_place)
-    }
-}
 
 impl StoreAdapter {
     /// For a store with [`Controls`](super::super::Controls). Its caller must drain
@@ -63,19 +43,17 @@ impl StoreAdapter {
     /// are one request.
     fn polls_together(&self, entry: &ElectionEntry) -> bool {
         let is_observer = self.policy.has_standbys && entry.candidacy.acquire.is_none();
-        (entry.listing.is_some() || is_observer) && self.entries.len() > MAX_SEPARATE_POLLS
+        (entry.waiter.is_listed() || is_observer) && self.entries.len() > MAX_SEPARATE_POLLS
     }
 
     /// The longest time until the next poll.
     pub(super) fn poll_delay(&self, election: &ElectionName, now: Moment) -> Duration {
         let interval = self.poll_interval;
         match self.entries.get(election) {
-            Some(ElectionEntry { listing: Some(listing), queue, .. })
-                if self.has_place(election) =>
+            Some(ElectionEntry { waiter, .. })
+                if waiter.is_listed() && self.has_place(election) =>
             {
-                let renews_in =
-                    if listing.is_place { listing.renew_at.since(now) } else { Duration::ZERO };
-                queue.poll_delay(now).min(renews_in).min(interval)
+                waiter.poll_delay(now).min(interval)
             }
             // Polls are aligned to a quarter of their interval, so that they are due together.
             Some(entry) if self.polls_together(entry) => {
@@ -94,13 +72,13 @@ impl StoreAdapter {
         let Some(entry) = self.entries.get(election) else { return false };
         let has_place = self.has_place(election);
         let expects_refusal = if has_place {
-            !(entry.is_dirty && entry.queue.is_first())
+            !(entry.is_dirty && entry.waiter.is_first())
         } else {
             self.polls_together(entry) && entry.is_held_by_other_process() && !entry.is_dirty
         };
         expects_refusal
             && entry.candidacy.pending_campaign.is_none()
-            && !entry.is_announcement_due(has_place, now)
+            && !entry.waiter.is_announcement_due(has_place, now)
     }
 
     /// Lists this process as a standby while it waits, and removes it once it leads or leaves.
@@ -110,25 +88,16 @@ impl StoreAdapter {
             && entry.candidacy.held_tenure.is_none()
             && entry.candidacy.pending_end.is_none();
         let waiting = entry.candidacy.acquire.clone().filter(|_| is_waiting);
-        if let Some(Listing { request, .. }) =
-            entry.listing.take_if(|it| Some(&it.request) != waiting.as_ref())
-        {
-            self.announcements
-                .push_back(Announcement { request, kind: AnnouncementKind::Withdrawal });
-        }
-        let Some(request) = waiting else { return self.set_position(election, None, now) };
-        let is_place = self.has_place(election);
-        let (kind, interval) = if is_place {
-            (AnnouncementKind::Place, PLACE_RENEW_INTERVAL)
-        } else {
-            let lifetime = Announcement::USUAL_LIFETIME + self.poll_interval * 2;
-            (AnnouncementKind::Standby(lifetime), ANNOUNCE_INTERVAL)
+        self.announcements.extend(entry.waiter.withdraw_unless(waiting.as_ref()));
+        let Some(request) = waiting else {
+            return self.set_position(election, Position::Outside, now);
         };
-        let entry = self.entry(election);
-        if entry.is_announcement_due(is_place, now) {
-            entry.listing =
-                Some(Listing { request: request.clone(), is_place, renew_at: now + interval });
-            self.announcements.push_back(Announcement { request, kind });
-        }
+        let kind = if self.has_place(election) {
+            AnnouncementKind::Place
+        } else {
+            AnnouncementKind::Standby(Announcement::USUAL_LIFETIME + self.poll_interval * 2)
+        };
+        let announcement = self.entry(election).waiter.announce(request, kind, now);
+        self.announcements.extend(announcement);
     }
 }
