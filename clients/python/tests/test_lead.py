@@ -411,6 +411,7 @@ def test_a_block_that_overruns_its_request_holds_up_no_other() -> None:
             second = pool.submit(block.__enter__)
         assert second.result(TIMEOUT).token > first.token
         block.__exit__(None, None, None)
+        assert not first.check()
 
 
 def test_resume_waits_out_a_stall_and_step_down_ends_it() -> None:
