@@ -1,13 +1,14 @@
 """Cases 29 to 31: a caller that gives up returns at once, and holds nothing."""
 
 import contextlib
+import json
 import time
 from itertools import pairwise
 
 import stores
 from cases_jobs import last_result
-from fixture import LONG, Fixture, Port, case
-from processes import TIMEOUT, Worker, expect, pause, until
+from fixture import LONG, PATH, Fixture, Port, case
+from processes import TIMEOUT, Worker, expect, until
 
 LONG_WAIT = ("--wait-ms", round(LONG * 1000))
 WAIT_ENDED = "the wait ended before the store answered"
@@ -18,6 +19,24 @@ def note_delay(fixture: Fixture, what: str, seconds: float, limit: float) -> Non
     """A busy machine can exceed any such limit, so only `--full` enforces it."""
     fixture.note_time(what, seconds)
     expect(seconds <= limit or not fixture.full, f"{what} {seconds:.2f} s, not {limit} s at most")
+
+
+def observe_grants(port: Port, end: float) -> list[float]:
+    """Follows the election until `end`, and returns when each token was first seen."""
+    first_seen: dict[int, float] = {}
+    with contextlib.closing(port.connect()) as connection:
+        connection.request("GET", f"{PATH}/events")
+        for line in connection.getresponse():
+            if time.time() > end:
+                break
+            if line.startswith(b"data:") and (leader := json.loads(line[5:]).get("leader")):
+                first_seen.setdefault(leader["token"], time.time())
+    return list(first_seen.values())
+
+
+def longest_gap(times: list[float], begin: float, end: float) -> float:
+    within = sorted(at for at in times if begin < at < end)
+    return max(later - at for at, later in pairwise([begin, *within, end]))
 
 
 def impatient_callers(fixture: Fixture, *ports: Port) -> None:
@@ -32,15 +51,16 @@ def impatient_callers(fixture: Fixture, *ports: Port) -> None:
     ]
     begin = max(worker.wait_for("started").at for worker in workers)
     end = begin + duration
-    pause(end - time.time())
+    grants = observe_grants(ports[0], end)
     fixture.worker("c", ports[0], "--try", *LONG_WAIT, "--steps", 1, ttl=LONG).wait_for("elected")
     for worker in workers:
         expect(worker.code() is None, f"{worker.name} ended with {worker.code()}")
-    lines = [line for worker in workers for line in worker.lines(after=begin) if line.at < end]
-    times = sorted([(begin, "over"), *((line.at, line.event) for line in lines), (end, "end")])
-    idle = max(later - at for (at, event), (later, _) in pairwise(times) if event != "elected")
-    fixture.notes.append(f"{sum(line.event == 'elected' for line in lines)} turns")
-    note_delay(fixture, "longest idle time", idle, MAX_IDLE)
+    turns = [line.at for worker in workers for line in worker.lines("elected")]
+    fixture.notes.append(f"{sum(begin < at < end for at in turns)} turns")
+    fixture.note_time("longest time between turns", longest_gap(turns, begin, end))
+    # A debug build is saturated by these callers, so most of them are cancelled just after their
+    # grant. The limit therefore applies to grants, which only a stuck or idle lock delays.
+    note_delay(fixture, "between grants", longest_gap(grants, begin, end), MAX_IDLE)
 
 
 @case(29, "impatient callers on a node")
