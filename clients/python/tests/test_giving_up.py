@@ -33,9 +33,7 @@ def test_only_a_request_that_cannot_wait_asks_for_a_grant(
         assert query(puts(requests)[0]).get("grant") == grant
 
 
-def test_a_cancellation_returns_before_its_release(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tenure._candidacy.PENDING_REQUEST_TIMEOUT", 3600)
-
+def test_a_cancelled_caller_releases_although_its_check_gets_no_response() -> None:
     def sent(method: str) -> list[str]:
         return [request for request in requests if request.startswith(method)]
 
