@@ -65,6 +65,27 @@ func TestCancelledCallerHoldsNothing(t *testing.T) {
 	}
 }
 
+func TestCancelledCallerRetriesItsRelease(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var deletes atomic.Int32
+	_, urls := interceptedMemory(t, func(w http.ResponseWriter, r *http.Request, port http.Handler) {
+		if r.Method == http.MethodPost {
+			cancel()
+			panic(http.ErrAbortHandler)
+		}
+		if r.Method == http.MethodDelete && deletes.Add(1) == 1 {
+			w.WriteHeader(http.StatusBadGateway)
+			return
+		}
+		port.ServeHTTP(w, r)
+	})
+	if err := Try(ctx, "e", idle, urls, WithTTL(testnode.LongTTL), WithWait(time.Hour), WithoutResult()); err != context.Canceled {
+		t.Error(err)
+	}
+	testnode.Until(t, "a second DELETE", func() bool { return deletes.Load() > 1 })
+}
+
 func TestStandbyThatIsElectedAsItStopsReleasesItsToken(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

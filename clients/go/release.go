@@ -92,7 +92,8 @@ func (c *candidacy) release(ctx context.Context, result error) {
 		c.release(ctx, result) // The candidate was elected while the DELETE was in flight.
 		return
 	}
-	needsRetry := token != 0 && (held || retry.Has("result"))
+	mayHaveUnreadPromise := c.single && !c.hasBegun
+	needsRetry := token != 0 && (held || mayHaveUnreadPromise || retry.Has("result"))
 	canRetry := retry.Has("resume") || !hasNothingToRetry(err)
 	if err == nil {
 		// The port ends the stream once its store has the release. Until then, a new attempt would fail.

@@ -213,7 +213,8 @@ final class Candidacy implements Registration.Listener {
         if (grant != null) {
             attempt.onTenureReleased();
         }
-        boolean retries = grant == null || grant.deadline.left() > 0 || result != null && spec.singleAttempt();
+        boolean mayHaveUnreadPromise = grant == null || spec.singleAttempt() && !hasBegun;
+        boolean retries = mayHaveUnreadPromise || grant.deadline.left() > 0 || result != null && spec.singleAttempt();
         registration = null;
         grant = null;
         release(last, retries, () -> release(holder, retries, this::onReleased));
