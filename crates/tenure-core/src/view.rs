@@ -53,18 +53,7 @@ pub struct Observation {
     pub revision: Revision,
     /// How long ago the view was last confirmed to be current.
     pub age: Duration,
-    /// Why the view is `Unknown`. Also set on a `Vacant` lock that is kept for another waiter.
+    /// Why the view is `Unknown`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<alloc::string::String>,
-}
-
-impl Observation {
-    pub(crate) const KEPT_FOR_OTHERS: &str = "the lock is kept for another waiter";
-
-    /// Whether a lock has no holder, but is busy for this process, because other waiters go first.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_kept_for_others(&self) -> bool {
-        self.reason.as_deref() == Some(Self::KEPT_FOR_OTHERS)
-    }
 }

@@ -15,7 +15,7 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId,
     backend::{
         AcquireRequest, Announcement, Attempt, Backend, Capabilities, Change, Controls,
-        Diagnostics, ElectionState, HeldLease, RecordKind, RunRecords, Slot, StoreError,
+        Diagnostics, ElectionState, HeldLease, Obstacle, RecordKind, RunRecords, Slot, StoreError,
         StoreFuture, Upkeep,
     },
     timing::Ttl,
@@ -141,13 +141,14 @@ impl RedisStore {
                 return Err(eviction_error(&policy).to_store_error());
             }
         };
-        let is_blocked = reply.is_blocked();
+        let obstacle = if cause.is_some() { Obstacle::GracePeriod } else { Obstacle::Paused };
+        let blocked_by = reply.is_blocked().then_some(obstacle);
         let state = self.to_state(election, reply);
         // A grant counts only if the sentinels or Cluster nodes still name this server as the primary.
         if state.token_of(request.session).is_some() {
             self.manager.confirm(&conn).await?;
         }
-        Ok(Attempt { state, is_blocked })
+        Ok(Attempt { state, blocked_by })
     }
 
     fn max_ttl_mismatch_error(&self, their_max_ttl: Duration) -> StoreError {

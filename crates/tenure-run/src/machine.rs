@@ -118,6 +118,8 @@ pub(crate) struct StateMachine {
     has_processes: bool,
     /// Another candidate is known to lead.
     has_other_leader: bool,
+    /// The store has answered a campaign of this process.
+    has_store_answered: bool,
     /// A background hook must end before the promote hook starts.
     has_older_hook: bool,
 
@@ -154,6 +156,7 @@ impl StateMachine {
             deadline: None,
             has_processes: false,
             has_other_leader: false,
+            has_store_answered: false,
             has_older_hook: false,
             wait_started_at: now,
             awaits_check: false,
@@ -244,6 +247,7 @@ impl StateMachine {
             Input::HandoverRequested if self.is_leading() => self.stop(StopCause::Handover, now),
             Input::Failed => self.stop(StopCause::Failed, now),
             Input::StoreUnavailable => self.stop(StopCause::LeaderUnknown, now),
+            Input::StoreAnswered => self.has_store_answered = true,
             Input::OtherLeaderKnown(is_known) => self.has_other_leader = is_known,
             Input::SlotDone if self.is_waiting() => self.stop(StopCause::SlotDone, now),
             Input::SlotLost if self.is_waiting() => self.stop(StopCause::SlotLost, now),

@@ -62,6 +62,8 @@ pub(crate) struct Settings {
     pub(crate) store: StoreTarget,
     /// Timeout for one request to the store.
     pub(crate) request_timeout: Duration,
+    /// That is less than `--timeout`, because of `--wait`.
+    pub(crate) is_timeout_shortened: bool,
     /// The slot, attempts and deadline, if the command is a job.
     pub(crate) job: JobSpec,
     /// Why the command or a hook cannot be executed, or the store would refuse the lease.
@@ -117,6 +119,12 @@ fn job_warnings(options: &Options, global: &GlobalArgs) -> Vec<String> {
         ));
     }
     warnings
+}
+
+/// How long after `--wait` the store may still answer. A crontab's tick has a deadline instead of a wait.
+fn answer_margin(options: &Options) -> Duration {
+    let has_wait = options.timing.wait.is_some() && !options.timing.no_wait && !options.is_cron;
+    if has_wait { tenure::internal::ANSWER_MARGIN } else { Duration::ZERO }
 }
 
 impl Settings {
@@ -195,10 +203,13 @@ impl Settings {
             )));
         }
         address::check(&options.address, &budget).map_err(to_start_error)?;
-        let request_timeout = global.request_timeout();
-        // Let a request time out before `--wait` does, so that its error can be reported.
-        let request_timeout =
-            options.timing.wait.map_or(request_timeout, |wait| request_timeout.min(wait * 3 / 4));
+        // A search for a quorum's nodes names the cause of its failure only when it times out, and a tick must
+        // leave time for a retry. So their requests end before this process gives up.
+        let is_searching = options.is_cron || store.is_quorum();
+        let wait = options.timing.wait.filter(|_| is_searching);
+        let limit = wait.map_or(Duration::MAX, |wait| wait * 3 / 4 + answer_margin(&options));
+        let request_timeout = global.request_timeout().min(limit);
+        let is_timeout_shortened = request_timeout < global.request_timeout() && !options.is_cron;
         let verbose = global.verbose > 0;
         if options.candidate.partitions.is_some() && matches!(store, StoreTarget::Quorum(_)) {
             return Err(to_start_error(Failure::usage(
@@ -225,6 +236,7 @@ impl Settings {
             hooks,
             store,
             request_timeout,
+            is_timeout_shortened,
             job,
             start_error,
             partition: None,
@@ -273,6 +285,7 @@ impl Settings {
             } else {
                 timing.wait
             },
+            answer_margin: answer_margin(&self.options),
             start_delay: timing.delay,
             standby_after_loss: self.standby_after_loss(),
             on_exit: match restart.on_exit {

@@ -232,7 +232,7 @@ async fn forward_observations(
             timeout_task = Some(AbortOnDrop(events.send_after_timeout(StoreEvent::Unresponsive)));
         }
         views.send_replace(observation.view.clone());
-        vacancy.send_replace(observation.view == View::Vacant && !observation.is_kept_for_others());
+        vacancy.send_replace(observation.view == View::Vacant);
         events.send(StoreEvent::Observed(Box::new(observation)));
     }
 }

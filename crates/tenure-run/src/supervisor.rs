@@ -37,7 +37,7 @@ use tenure_command::{
     output::{Output, queue, time},
 };
 use tenure_core::{
-    Token,
+    Moment, Token,
     work::{Run, RunResult},
 };
 use tenure_quorum::clock;
@@ -68,6 +68,8 @@ use crate::{
     store::{SharedLease, StoreCommand},
 };
 
+/// A lock exits within a second of the end of its `--wait`.
+const MAX_OVERRUN: Duration = Duration::from_millis(950);
 /// How often to poll a network device whose link is down.
 const LINK_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum wait for background hooks at exit.
@@ -190,6 +192,7 @@ impl Supervisor {
         deadlines.extend(self.health.next_deadline(self.machine.phase()));
         deadlines.extend(self.next_eligible_check_at());
         deadlines.extend(self.next_background_poll_at());
+        deadlines.extend(self.leave_deadline());
         deadlines.extend(self.waits_for_link().then(|| now + LINK_POLL_INTERVAL));
         let deadline = self.workload.lease.deadline();
         if self.workload.safeguards.is_armed() || deadline.is_some() {
@@ -229,6 +232,9 @@ impl Supervisor {
         self.poll_tick();
         self.poll_delayed_end();
         let now = clock::moment();
+        if self.leave_deadline().is_some_and(|at| now >= at) {
+            self.handle(Input::Released);
+        }
         self.workload.children.kill_overdue(now);
         self.start_check(now);
         self.start_eligible_check(now);
@@ -423,6 +429,16 @@ impl Supervisor {
             return self.handle(Input::Released);
         }
         self.send_command(StoreCommand::Release { stay_queued, end, ended_at });
+    }
+
+    /// When a lock that has given up exits, even if the store has not confirmed that it has left the queue. A
+    /// job waits for that, because it may have taken its slot.
+    fn leave_deadline(&self) -> Option<Moment> {
+        let has_given_up = self.machine.phase() == Phase::Releasing
+            && matches!(self.machine.cause(), Some(StopCause::TimedOut | StopCause::LeaderUnknown));
+        let has_limit =
+            self.settings.options.timing.wait.is_some() && self.settings.job.slot.is_none();
+        Some(self.machine.wait_ends_at().filter(|_| has_given_up && has_limit)? + MAX_OVERRUN)
     }
 
     fn send_command(&mut self, command: StoreCommand) {

@@ -249,7 +249,8 @@ impl Candidate {
     /// result is returned.
     ///
     /// # Errors
-    /// The work's error, and as for [`crate::Candidate::run`].
+    /// The work's error, and as for [`crate::Candidate::run`]. Unless it is a service, work that returns `Ok`
+    /// after a loss that it has not seen ends with [`Error::Lost`].
     pub fn run<T, E, F>(self, work: F) -> Result<T, E>
     where
         F: FnMut(&Lead) -> Result<T, E>,

@@ -3,7 +3,7 @@
 use core::time::Duration;
 use tenure_core::{
     ElectionName, NameError, Token,
-    backend::{ConnectError, StoreError},
+    backend::{ConnectError, Obstacle, StoreError},
     candidate::Loss,
     ledger::Refusal,
     timing::{TtlError, adaptive::TtlRangeError},
@@ -128,9 +128,18 @@ pub enum Error {
     /// The elector was closed. No lease is held.
     #[error("the elector is closed: connect a new one")]
     Closed,
-    /// A [lock](crate::Candidate::lock) was not acquired within this time. The work did not start.
-    #[error("could not acquire the lock within {0:?}: it is busy, or the store is unavailable")]
+    /// A [lock](crate::Candidate::lock) was still busy after this time. The work did not start.
+    #[error("could not acquire the lock within {0:?}: it is busy")]
     LockTimeout(Duration),
+    /// A [lock](crate::Candidate::lock) was not acquired in time, and is not known to be busy. The work did
+    /// not start, and may not be running anywhere.
+    #[error("could not acquire the lock within {max_wait:?}: {obstacle}")]
+    LockUnavailable {
+        /// The limit on the wait.
+        max_wait: Duration,
+        /// The reason, such as an outage or a pause.
+        obstacle: Obstacle,
+    },
 }
 
 #[cfg(has = "client")]
@@ -175,9 +184,9 @@ impl Error {
             | Self::TtlTooShort { .. }
             | Self::Partitions { .. }
             | Self::Store(ConnectError::Url { .. }) => ErrorKind::Input,
-            Self::Store(ConnectError::Unavailable { .. }) | Self::LockTimeout(_) => {
-                ErrorKind::Unavailable
-            }
+            Self::Store(ConnectError::Unavailable { .. })
+            | Self::LockTimeout(_)
+            | Self::LockUnavailable { .. } => ErrorKind::Unavailable,
             Self::Store(ConnectError::Unusable { .. })
             | Self::Refused(_)
             | Self::OtherCluster { .. }
@@ -227,7 +236,7 @@ impl Error {
                     | Refusal::Limit { .. }
                     | Refusal::Later { .. }
             ),
-            Self::LockTimeout(_) => true,
+            Self::LockTimeout(_) | Self::LockUnavailable { .. } => true,
             Self::Name(_)
             | Self::Job(_)
             | Self::OtherCluster { .. }

@@ -22,6 +22,7 @@ use crate::Error;
 pub use crate::{
     campaign::{ServiceEnd, ServiceRecorder},
     job::driver::{JobDriver, read_view, record, record_late, tenure_end},
+    lease_worker::{ANSWER_MARGIN, ObstacleWatch, PAUSE_QUERY_TIMEOUT},
     partitions::forms::{partitioned_instance, read_leaders, wait_for_partitions},
     storage::pin_store,
 };
@@ -35,9 +36,12 @@ pub trait ElectorExt {
     /// For Tenure's agent: reads each observed election of an external store at least this often from now on.
     fn limit_poll_interval(&self, max: Duration);
 
-    /// The reason of the last [`EventKind::Unanswered`](crate::EventKind::Unanswered), until the store responds again.
+    /// What keeps this elector's campaign for an election from leading.
     #[must_use]
-    fn outage(&self) -> Option<String>;
+    fn watch_obstacle(&self, election: ElectionName) -> ObstacleWatch;
+
+    /// Whether a pause keeps the election vacant. False also if the store does not say.
+    async fn is_paused(&self, election: &ElectionName) -> bool;
 
     /// Sends a request to an external store. At a quorum, returns the default value.
     async fn with_backend<T, F>(

@@ -15,6 +15,7 @@ mod death_proof;
 mod external;
 mod input;
 mod observers;
+mod obstacles;
 #[cfg(has = "client")]
 mod quorum;
 mod shared;
@@ -46,6 +47,7 @@ pub(crate) use command::{CampaignRequest, CampaignUpdate, SettingWrite, WorkerCo
 use connection::Connection;
 use input::StoreInput;
 use observers::Observers;
+pub use obstacles::{ANSWER_MARGIN, ObstacleWatch, PAUSE_QUERY_TIMEOUT};
 pub(crate) use shared::ElectorState;
 #[cfg(test)]
 pub(crate) use shared::SessionLease;
@@ -190,7 +192,7 @@ impl LeaseWorker {
             let why = self.unresponsive_reason();
             let was_reported =
                 self.campaigns.emit_to_all(&EventKind::Unanswered { why: why.clone() });
-            *system::lock(&self.shared.outage) = was_reported.then_some(why);
+            self.shared.obstacles.set_outage(was_reported.then_some(why));
             self.watchdog =
                 if was_reported { ResponseWatchdog::Reported } else { ResponseWatchdog::Idle };
         }
@@ -415,6 +417,7 @@ impl LeaseWorker {
             #[cfg(has = "client")]
             Some(StoreInput::ElectionBatch(updates)) => {
                 for (election, state) in &updates {
+                    self.campaigns.on_quorum_update(election, state);
                     self.contender.on_notification(election, state, now);
                 }
             }
@@ -423,8 +426,10 @@ impl LeaseWorker {
     }
 
     fn on_event(&mut self, event: StoreEvent, now: Moment) {
-        if !matches!(event, StoreEvent::Seen(_)) && self.watchdog.on_response() {
-            *system::lock(&self.shared.outage) = None;
+        if !matches!(event, StoreEvent::Seen(_) | StoreEvent::Obstructed(..))
+            && self.watchdog.on_response()
+        {
+            self.shared.obstacles.set_outage(None);
             self.campaigns.emit_to_all(&EventKind::Answered);
         }
         match event {
@@ -440,11 +445,17 @@ impl LeaseWorker {
             }
             StoreEvent::Gone(session) => self.contender.on_session_gone(session, now),
             StoreEvent::Seen(update) => self.on_election_update(&update, now),
+            StoreEvent::Obstructed(election, obstacle) => {
+                self.campaigns.set_obstacle(&election, obstacle)
+            }
         }
     }
 
     fn on_election_update(&mut self, update: &ElectionUpdate, now: Moment) {
         if let Some(state) = &update.seen {
+            if self.connection.is_quorum() {
+                self.campaigns.on_quorum_update(&update.election, state);
+            }
             self.contender.on_update(&update.election, state, now);
         }
         self.observers.notify(&update.election, &update.observation);
@@ -473,7 +484,12 @@ impl LeaseWorker {
             Notice::Left { election } | Notice::Refused { election, .. } => {
                 (election.clone(), true)
             }
-            Notice::Waiting { election, .. } => (election.clone(), false),
+            Notice::Waiting { election, .. } => {
+                if self.connection.is_quorum() {
+                    self.campaigns.on_queued_at_quorum(election);
+                }
+                (election.clone(), false)
+            }
             _ => return self.campaigns.notify(notice),
         };
         self.campaigns.notify(notice);

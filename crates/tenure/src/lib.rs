@@ -198,7 +198,7 @@ pub use task::Task;
 pub use tenure_core::{
     CandidateId, ClusterId, ElectionName, Leader, NameError, Observation, Revision, SessionId,
     Token, Value, View, WallTime,
-    backend::{Capabilities, ConnectError, Guarantee, Slot, StoreError},
+    backend::{Capabilities, ConnectError, Guarantee, Obstacle, Slot, StoreError},
     candidate::Loss,
     ledger::{EndReason, PastTenure, Precedence, Refusal},
     timing::{Drift, Ttl, TtlError, adaptive::TtlRangeError},

@@ -113,6 +113,8 @@ pub(crate) struct Tenure {
     stall_detector: Option<StallDetector>,
     /// The work has seen a reason to stop, so it has not finished, whatever it returns.
     is_stop_observed: AtomicBool,
+    /// The work of a lock has seen such a reason. Its result stands, so its caller needs no error.
+    pub(crate) is_stop_seen_by_lock: AtomicBool,
 }
 
 impl Tenure {
@@ -141,6 +143,7 @@ impl Tenure {
             state,
             stall_detector: stall_after.map(StallDetector::new),
             is_stop_observed: AtomicBool::new(false),
+            is_stop_seen_by_lock: AtomicBool::new(false),
         }
     }
 

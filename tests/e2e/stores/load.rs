@@ -1,5 +1,6 @@
 //! Many leaders and locks at one agent: what they cost, and that none takes another's lease.
 
+mod giving_up;
 mod observers;
 mod slots;
 mod waiters;

@@ -9,7 +9,7 @@
 use alloc::{string::String, vec::Vec};
 use core::{fmt, time::Duration};
 
-use super::{AcquireRequest, ElectionState, HeldLease, StoreFuture};
+use super::{AcquireRequest, ElectionState, HeldLease, Obstacle, StoreFuture};
 use crate::{
     CandidateId, ElectionName, Incarnation, SessionId, Token, Value,
     ledger::{Command, Refusal},
@@ -83,17 +83,8 @@ pub trait Controls: Send + Sync {
 pub struct Attempt {
     /// The election afterwards, with the waiter's position.
     pub state: ElectionState,
-    /// Whether a pause or a grace period would keep the waiter out even if it were first. It then has no
-    /// place, and its position is 1.
-    pub is_blocked: bool,
-}
-
-impl Attempt {
-    /// An attempt that a pause or a grace period has refused.
-    #[must_use]
-    pub fn blocked(state: ElectionState) -> Self {
-        Self { state: ElectionState { position: 1, ..state }, is_blocked: true }
-    }
+    /// The pause or grace period that would keep the waiter out even if it were first. It then has no place.
+    pub blocked_by: Option<Obstacle>,
 }
 
 /// What an operator wants of one tenure.

@@ -13,6 +13,7 @@ mod controls;
 mod diagnostics;
 pub mod expiry_tracker;
 mod hints;
+mod obstacle;
 mod pem;
 mod profile;
 mod record;
@@ -31,6 +32,7 @@ pub use controls::{
 };
 pub use diagnostics::Diagnostics;
 pub use hints::Hints;
+pub use obstacle::Obstacle;
 pub use pem::{PemKind, decode_text, normalize_pem, tls_error_hint};
 pub use profile::{StoreKind, StoreProfile};
 pub use record::Record;
@@ -440,6 +442,8 @@ pub enum StoreEvent {
     Gone(SessionId),
     /// The current state of an election.
     Seen(Box<ElectionUpdate>),
+    /// What now keeps this process from leading an election that it contends for.
+    Obstructed(ElectionName, Obstacle),
 }
 
 /// The state of one election, as reported by the store.

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tenure_core::{
     ElectionName, Leader, SessionId, WallTime,
-    backend::{AcquireRequest, Attempt, HeldLease, StoreError},
+    backend::{AcquireRequest, Attempt, HeldLease, Obstacle, StoreError},
 };
 use tokio_postgres::types::Type;
 
@@ -73,12 +73,12 @@ impl StoreState {
         if row.get("fresh")? {
             self.notify_grant(acquire.election);
         }
-        let is_closed = row.get::<bool>("is_paused")? || in_grace_period || is_grace_outdated;
-        Ok(if is_closed && !is_held {
-            Attempt::blocked(state)
+        let blocked_by = if row.get("is_paused")? {
+            Some(Obstacle::Paused)
         } else {
-            Attempt { state, is_blocked: false }
-        })
+            (in_grace_period || is_grace_outdated).then_some(Obstacle::GracePeriod)
+        };
+        Ok(Attempt { state, blocked_by: blocked_by.filter(|_| !is_held) })
     }
 
     /// Fails if the row names this candidate as the holder, but it must not lead yet. The

@@ -85,6 +85,15 @@ impl Client {
         self.detail_page(election, 0).await
     }
 
+    /// Whether a pause keeps the election vacant. False also if the request fails.
+    pub async fn is_paused(&self, election: &ElectionName) -> bool {
+        // Omit the list of waiting candidates.
+        let detail = self.detail_page(election, u32::MAX).await.ok().flatten();
+        detail.is_some_and(|it| {
+            it.line.paused && it.line.observation.view == tenure_core::View::Vacant
+        })
+    }
+
     /// Returns an election with all its candidates, or `None` if it is unknown. A long queue takes
     /// several requests. If it changes between them, the read restarts, up to a few times.
     ///

@@ -38,6 +38,7 @@ pub(crate) fn default_config() -> Config {
             has_controls: false,
         },
         wait_timeout: None,
+        answer_margin: Duration::ZERO,
         start_delay: Duration::ZERO,
         standby_after_loss: false,
         on_exit: OnExit::Resign,
@@ -329,6 +330,21 @@ fn on_exit_hold_keeps_leading() {
     assert_eq!(scenario.machine.phase(), Phase::Holding);
     assert_eq!(scenario.handle(Input::Signal(15)), [RESIGN]);
     assert_eq!(scenario.handle(Input::Released), [Effect::Exit(0)]);
+}
+
+#[test]
+fn wait_goes_on_within_its_margin_until_the_store_has_answered() {
+    for (answered_at, gives_up_at) in [(10, 50), (70, 70), (200, 150)] {
+        let config =
+            Config { wait_timeout: Some(ms(50)), answer_margin: ms(100), ..default_config() };
+        let mut scenario = Scenario::new(config);
+        let mut effects = scenario.run_until(answered_at);
+        effects
+            .extend(scenario.handle(Input::StoreAnswered).into_iter().map(|it| (answered_at, it)));
+        effects.extend(scenario.handle(Input::Tick).into_iter().map(|it| (answered_at, it)));
+        effects.extend(scenario.run_until(300));
+        assert_eq!(effects, [(gives_up_at, RESIGN)]);
+    }
 }
 
 #[test]

@@ -24,9 +24,7 @@ impl StateMachine {
             | Phase::RestartPending { until }
             | Phase::BackingOff { until } => Some(until),
             Phase::Running => self.time_limit_at(),
-            Phase::Preparing | Phase::Ineligible | Phase::Campaigning => {
-                self.config.wait_timeout.map(|wait| self.wait_started_at + wait)
-            }
+            Phase::Preparing | Phase::Ineligible | Phase::Campaigning => self.give_up_at(),
             Phase::Stopping { .. } | Phase::Demoting { .. } => Some(self.next_kill_at()),
             _ => None,
         };
@@ -51,6 +49,19 @@ impl StateMachine {
     /// running, but it is harmless if those outlive the lease.
     pub(super) fn work_deadline(&self) -> Option<Moment> {
         self.deadline.filter(|_| self.tenure.work_started)
+    }
+
+    /// When the wait for leadership ends.
+    pub(crate) fn wait_ends_at(&self) -> Option<Moment> {
+        self.config.wait_timeout.map(|wait| self.wait_started_at + wait)
+    }
+
+    fn give_up_at(&self) -> Option<Moment> {
+        let awaits_store = self.phase == Phase::Campaigning && !self.has_store_answered;
+        Some(
+            self.wait_ends_at()?
+                + if awaits_store { self.config.answer_margin } else { Duration::ZERO },
+        )
     }
 
     fn time_limit_at(&self) -> Option<Moment> {
@@ -96,10 +107,7 @@ impl StateMachine {
         match self.phase {
             Phase::Elected if self.may_start_work(now) => self.start_work(now),
             Phase::Preparing | Phase::Ineligible | Phase::Campaigning
-                if self
-                    .config
-                    .wait_timeout
-                    .is_some_and(|wait| now >= self.wait_started_at + wait) =>
+                if self.give_up_at().is_some_and(|at| now >= at) =>
             {
                 self.give_up(now);
             }

@@ -17,6 +17,8 @@ pub(crate) struct Config {
     pub(crate) budget: Budget,
     /// Give up when not elected after this long.
     pub(crate) wait_timeout: Option<Duration>,
+    /// How much longer to wait if the store has not answered the campaign by then.
+    pub(crate) answer_margin: Duration,
     /// Delay between winning and starting.
     pub(crate) start_delay: Duration,
     /// Campaign again after a loss, instead of exiting.
@@ -98,6 +100,8 @@ pub(crate) enum Input {
     Failed,
     /// The store is not responding.
     StoreUnavailable,
+    /// The store has queued or refused the campaign.
+    StoreAnswered,
     /// Whether another candidate is known to lead.
     OtherLeaderKnown(bool),
     /// The slot's work is already done.

@@ -175,12 +175,24 @@ fn exec(program: &Path, argv: &[OsString]) -> io::Error {
 
 /// Whether a file looks like a script without a `#!` line, rather than a binary.
 fn is_plain_script(file: &Path) -> bool {
+    let line = first_line(file).unwrap_or_default();
+    !line.starts_with(b"#!") && !is_binary(&line)
+}
+
+/// Whether an interpreter could read this file.
+fn is_text(file: &Path) -> bool {
+    first_line(file).is_ok_and(|line| !is_binary(&line))
+}
+
+fn is_binary(first_line: &[u8]) -> bool {
+    first_line.starts_with(b"\x7fELF") || first_line.contains(&0)
+}
+
+fn first_line(file: &Path) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
-    let _ = File::open(file).and_then(|file| file.take(256).read_to_end(&mut head));
-    let first_line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    !first_line.starts_with(b"#!")
-        && !first_line.starts_with(b"\x7fELF")
-        && !first_line.contains(&0)
+    File::open(file)?.take(256).read_to_end(&mut head)?;
+    head.truncate(head.iter().position(|byte| *byte == b'\n').unwrap_or(head.len()));
+    Ok(head)
 }
 
 /// Reopens this descriptor with `CLOEXEC`, so that the command does not inherit it.
@@ -201,12 +213,41 @@ pub(crate) fn start_failure(program: &Path, error: &io::Error) -> Failure {
         io::ErrorKind::NotFound => {
             "check the spelling and PATH; use -c STRING to run a shell command"
         }
-        io::ErrorKind::PermissionDenied => "chmod +x it, or name its interpreter: -- sh FILE",
+        io::ErrorKind::PermissionDenied if program.is_file() && is_text(program) => {
+            "chmod +x it, or name its interpreter: -- sh FILE"
+        }
+        io::ErrorKind::PermissionDenied => {
+            "chmod +x it, and check that it is a file in directories that this user may enter"
+        }
+        io::ErrorKind::ExecutableFileBusy => {
+            "start it once it has been written; replace a program by renaming"
+        }
+        io::ErrorKind::ArgumentListTooLong => "shorten its arguments or its environment",
         _ if error.raw_os_error() == Some(Errno::ENOEXEC as i32) => {
             "the program or its interpreter is built for another processor or system; check with \
              `file`"
         }
-        _ => "name its interpreter: -- sh FILE",
+        _ => "check the path, its links, and the file system that it is on",
     };
     Failure::new(Exit::Internal, format!("cannot start {}", program.display()), error, advice)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn interpreter_is_advised_only_for_a_script_that_may_not_be_executed() {
+        let (text, binary) = (Path::new("/etc/passwd"), Path::new("/proc/self/exe"));
+        for (program, errno, is_advised) in [
+            (text, Errno::EACCES, true),
+            (binary, Errno::EACCES, false),
+            (Path::new("/"), Errno::EACCES, false),
+            (text, Errno::ELOOP, false),
+            (text, Errno::EIO, false),
+        ] {
+            let advice = start_failure(program, &errno.into()).advice;
+            assert_eq!(advice.contains("sh FILE"), is_advised, "{program:?}, {errno}");
+        }
+    }
 }

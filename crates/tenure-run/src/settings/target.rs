@@ -128,6 +128,14 @@ impl StoreTarget {
         matches!(self, Self::Files(_)).then_some("this user's processes on this machine")
     }
 
+    pub(crate) fn is_quorum(&self) -> bool {
+        match self {
+            Self::Url(url, _) => url.scheme().starts_with("tenure"),
+            Self::Local(_) | Self::Quorum(_) => true,
+            Self::Files(_) => false,
+        }
+    }
+
     /// Describes when the store temporarily elects no leader.
     pub(crate) fn idle_reason(&self) -> Option<&'static str> {
         match self {

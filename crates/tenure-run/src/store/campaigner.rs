@@ -18,8 +18,8 @@ use std::{
 };
 
 use tenure::{
-    Campaign, Elector, Error, Leadership,
-    internal::{CandidateExt, LeadExt, partitioned_instance, wait_for_partitions},
+    Campaign, Elector, Error, Leadership, Obstacle,
+    internal::{CandidateExt, ElectorExt, LeadExt, partitioned_instance, wait_for_partitions},
 };
 use tenure_command::{error::Failure, store};
 use tenure_core::{
@@ -177,7 +177,9 @@ impl Campaigner {
                     return self.await_release(commands).await;
                 }
                 WaitOutcome::Cancelled => {
-                    if self.settings.options.timing.wait.is_some() && *self.vacancy.borrow() {
+                    let obstacle =
+                        self.elector.watch_obstacle(self.settings.election.clone()).current();
+                    if self.settings.options.timing.wait.is_some() && obstacle == Obstacle::Vacant {
                         report_pause_at_end(&self.elector, &self.settings.election, &self.events)
                             .await;
                     }
@@ -300,6 +302,15 @@ impl Campaigner {
         let has_queue = self.elector.capabilities().queue;
         let campaigns = &mut self.campaigns;
         let events = &self.events;
+        let mut obstacles = self.elector.watch_obstacle(self.settings.election.clone());
+        let first_obstacle = obstacles.clone();
+        let forward_obstacles = async {
+            let mut obstacle = Obstacle::NoResponse;
+            loop {
+                obstacle = obstacles.other_than(&obstacle).await;
+                events.send(StoreEvent::Obstructed(obstacle.clone()));
+            }
+        };
         let elected = poll_fn(|context| {
             for (slot, campaign) in campaigns.iter_mut().enumerate() {
                 // Cancel safe: a later call returns whatever is not ready now.
@@ -318,6 +329,8 @@ impl Campaigner {
                 is_queued = true;
                 queued.notify_one();
                 slot_observers.replace(observe_slots(&self.elector, &self.settings, events));
+                // The supervisor may give up as soon as it is queued, and must know why by then.
+                events.send(StoreEvent::Obstructed(first_obstacle.current()));
                 events.send(StoreEvent::Waiting(position, has_queue));
             }
             Poll::Pending
@@ -326,6 +339,7 @@ impl Campaigner {
             biased;
             command = commands.recv() => command.map_or(WaitOutcome::Closed, |_| WaitOutcome::Cancelled),
             elected = elected => elected,
+            never = forward_obstacles => never,
             state = slot_finished => WaitOutcome::Done(state),
         }
     }

@@ -36,6 +36,8 @@ pub(crate) enum StoreEvent {
     ReleaseUnacknowledged,
     /// The store is unreachable; connecting is retried.
     Unreachable(Failure),
+    /// What keeps this process from leading has changed.
+    Obstructed(tenure::Obstacle),
     /// Another candidate leads. Holds the queue position, and whether the store has a queue.
     Waiting(u32, bool),
     /// With `--eligible-check`: the election is won. Nothing follows until the sender is used.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure::{Elector, ElectorBuilder};
+use tenure::{Elector, ElectorBuilder, Obstacle};
 use tenure_command::{
     error::{CliResult, Exit, Failure},
     node::RaftTiming,
@@ -38,12 +38,21 @@ pub(crate) async fn open(
             Err(failure)
                 if is_transient(&failure, settings) && !settings.options.timing.no_wait =>
             {
-                on_error(failure);
+                // An attempt that `--wait` has cut short does not show that the store is down.
+                let was_cut_short = settings.is_timeout_shortened;
+                on_error(if was_cut_short { wait_ended_failure(failure.reason) } else { failure });
                 sleep(backoff.next_delay()).await;
             }
             result => return result,
         }
     }
+}
+
+/// The error for a store that may be healthy, and has only not responded within the wait.
+pub(crate) fn wait_ended_failure(reason: String) -> Failure {
+    let summary = format!("{}: nothing ran", Obstacle::NoResponse);
+    let advice = "allow more time with --wait; if that does not help, run tenure doctor";
+    Failure::new(Exit::Unavailable, summary, reason, advice)
 }
 
 /// A service also waits for its database, which the same deploy may be about to create.

@@ -4,14 +4,11 @@
 //! A start with `--wait` waits for that long instead. An outage does not count: its starts have no
 //! connection, and run in order afterwards.
 
-use tenure::Elector;
+use tenure::{Elector, internal::ElectorExt};
 use tenure_core::{View, job::Mode};
 use tokio::{sync::watch::Receiver, time::timeout};
 
-use super::{
-    channel::{EventSender, StoreEvent},
-    pause::is_paused,
-};
+use super::channel::{EventSender, StoreEvent};
 use crate::settings::{Settings, slots::OncePer};
 
 /// Reports a pause or a tenure that has blocked this start for the length of its slot.
@@ -39,7 +36,7 @@ pub(super) async fn report_overtaken(
         if timeout(limit.unwrap_or(core::time::Duration::MAX), changed).await.is_ok() {
             continue;
         }
-        if view != View::Vacant || is_paused(&elector, &settings.election).await {
+        if view != View::Vacant || elector.is_paused(&settings.election).await {
             events.send(StoreEvent::Overtaken(view.leader().map(|leader| leader.id.clone())));
         }
     }

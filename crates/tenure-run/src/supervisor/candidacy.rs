@@ -50,6 +50,8 @@ pub(super) struct Candidacy {
     events: mpsc::Receiver<StoreEvent>,
     commands: CommandSender,
     pub(super) leader_tracker: LeaderTracker,
+    /// The token of an enclosing command that holds an election of this name, until that is reported.
+    caller_token: Option<Token>,
     connection: ConnectionState,
     /// False only while the latest observation says that the store cannot tell who leads.
     pub(super) knows_leader: bool,
@@ -140,6 +142,7 @@ impl Candidacy {
             is_handing_over: false,
             not_voting_reason: None,
             failure: None,
+            caller_token: caller_token(settings),
         })
     }
 
@@ -226,6 +229,17 @@ impl Candidacy {
         self.leader_tracker.has_unreported_reason().then(|| self.outage_event())
     }
 
+    /// Warns if the leader is the command that has started this one. That is no error: it may end without
+    /// waiting for this one.
+    pub(super) fn warn_if_nested(&mut self, settings: &Settings, leader: Option<Token>) {
+        if self.caller_token.take_if(|token| Some(*token) == leader).is_some() {
+            tracing::warn!(
+                election = %settings.election,
+                "this command is waiting for a lock that its caller already holds; locks are not reentrant"
+            );
+        }
+    }
+
     /// This instance has joined the queue.
     pub(super) fn queue(&mut self, position: u32, has_queue: bool, will_wait: bool) -> Event {
         self.leader_tracker.on_queued();
@@ -278,11 +292,7 @@ impl Candidacy {
 
     /// The error for not being elected while no other leader is known.
     pub(super) fn not_elected_failure(&self) -> Failure {
-        self.leader_tracker.not_elected_failure(
-            &self.store.describe(),
-            self.is_connected(),
-            self.store.idle_reason(),
-        )
+        self.leader_tracker.not_elected_failure(&self.store.describe(), self.store.idle_reason())
     }
 
     /// The message that names the other leader.
@@ -292,7 +302,7 @@ impl Candidacy {
         if self.leader_tracker.has_slots {
             return format!("not elected, skipping the command: all slots are in use{scope}");
         }
-        if self.leader_tracker.was_kept_for_others {
+        if self.leader_tracker.is_kept_for_others() {
             return String::from(
                 "not elected, skipping the command: the lock is kept for another waiter",
             );
@@ -316,4 +326,13 @@ impl Candidacy {
             ),
         })
     }
+}
+
+/// The token from the environment that a leader gives its command, if this process will wait for that election.
+fn caller_token(settings: &Settings) -> Option<Token> {
+    let variable = |name| std::env::var(name).ok();
+    let is_nested = variable("TENURE_ELECTION")? == settings.election.as_str()
+        && variable("TENURE_ROLE")? == "leader"
+        && !settings.options.timing.no_wait;
+    variable("TENURE_TOKEN").filter(|_| is_nested)?.parse().ok().map(Token::new)
 }

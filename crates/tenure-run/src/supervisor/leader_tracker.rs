@@ -9,9 +9,9 @@ use tenure_command::{
     error::{Exit, Failure},
     log::outage::Reported,
 };
-use tenure_core::{CandidateId, Observation, Token, View};
+use tenure_core::{CandidateId, Observation, Token, View, backend::Obstacle};
 
-use crate::children::hook_queue::ObservedLeader;
+use crate::{children::hook_queue::ObservedLeader, store::connection::wait_ended_failure};
 
 /// What the store has reported so far.
 #[derive(Debug)]
@@ -31,11 +31,7 @@ pub(crate) struct LeaderTracker {
     /// A slot has lost its leader during this campaign.
     has_slot_changed: bool,
     is_queued: bool,
-    /// The election was found paused during its current vacancy.
-    pub(crate) is_paused: bool,
-    /// The current vacancy was kept for another waiter. That is no longer reported once this process has
-    /// left the queue, which it does before it prints why it gave up.
-    pub(crate) was_kept_for_others: bool,
+    obstacle: Obstacle,
     observation: Option<Observation>,
     refusal_reason: Option<String>,
     /// Why the store denies campaigns from here, such as missing permission or a full disk.
@@ -56,8 +52,7 @@ impl LeaderTracker {
             slot_leaders: vec![None; observed_slots],
             has_slot_changed: false,
             is_queued: false,
-            is_paused: false,
-            was_kept_for_others: false,
+            obstacle: Obstacle::NoResponse,
             observation: None,
             refusal_reason: None,
             denial_reason: None,
@@ -68,7 +63,7 @@ impl LeaderTracker {
     /// Resets the state for a new campaign.
     pub(crate) fn on_campaign(&mut self) {
         (self.is_queued, self.refusal_reason, self.outage) = (false, None, Reported::Nothing);
-        self.has_duplicate_id = false;
+        (self.has_duplicate_id, self.obstacle) = (false, Obstacle::NoResponse);
         self.slot_leaders.fill(None);
         self.has_slot_changed = false;
     }
@@ -76,6 +71,15 @@ impl LeaderTracker {
     /// This process has joined the queue.
     pub(crate) fn on_queued(&mut self) {
         (self.is_queued, self.denial_reason) = (true, None);
+    }
+
+    pub(crate) fn on_obstacle(&mut self, obstacle: Obstacle) {
+        self.obstacle = obstacle;
+    }
+
+    /// Whether the store has queued or refused this campaign.
+    pub(crate) fn has_answer(&self) -> bool {
+        self.is_queued || self.refusal_reason.is_some()
     }
 
     /// This process leads.
@@ -105,8 +109,6 @@ impl LeaderTracker {
         if observation.view != View::Unknown {
             self.outage = Reported::Nothing;
         }
-        self.was_kept_for_others &= observation.view == View::Vacant;
-        self.was_kept_for_others |= observation.is_kept_for_others();
         self.observation = Some(observation.clone());
     }
 
@@ -129,8 +131,12 @@ impl LeaderTracker {
     }
 
     /// Whether a lock is free at the moment, but goes to another waiter first.
-    fn is_kept_for_others(&self) -> bool {
-        self.observation.as_ref().is_some_and(Observation::is_kept_for_others)
+    pub(crate) fn is_kept_for_others(&self) -> bool {
+        self.obstacle == Obstacle::KeptForOthers
+    }
+
+    fn is_vacant(&self) -> bool {
+        self.observation.as_ref().is_some_and(|observation| observation.view == View::Vacant)
     }
 
     /// Whether another candidate is known to lead, or to be next.
@@ -144,10 +150,10 @@ impl LeaderTracker {
         match self.observation.as_ref().map(|observation| &observation.view) {
             Some(View::Unknown) => false,
             Some(View::Led(_)) if self.saw_other_leader() => true,
-            Some(View::Vacant) if self.is_kept_for_others() => true,
+            // A busy lock is vacant for a moment between two holders.
+            Some(View::Vacant) if self.obstacle.is_busy() => true,
             Some(View::Led(_) | View::Vacant) => self.has_slots && self.is_queued,
-            // Nothing observed yet, but a queue position implies a leader.
-            None => self.is_queued,
+            None => self.is_queued && (self.has_slots || self.obstacle.is_busy()),
         }
     }
 
@@ -170,7 +176,11 @@ impl LeaderTracker {
     /// assigned while no candidate may be elected.
     pub(crate) fn can_give_up(&self) -> bool {
         let is_campaigning = self.is_queued || self.has_duplicate_id;
+        // The last holder may have been this instance's previous run, which did no work.
+        let has_holder_left =
+            !self.has_slots && self.is_vacant() && self.obstacle == Obstacle::Held;
         is_campaigning
+            && !has_holder_left
             && self.has_other_leader()
             && self.are_slots_settled()
             && (self.has_slots || self.observation.is_some())
@@ -229,58 +239,48 @@ impl LeaderTracker {
 
     /// The error for not being elected while no other leader is known. `idle_reason` describes when
     /// the store elects no leader.
-    pub(crate) fn not_elected_failure(
-        &self,
-        store: &str,
-        connected: bool,
-        idle_reason: Option<&str>,
-    ) -> Failure {
-        let summary = "not elected in time, and the leader is unknown: nothing ran";
-        let is_vacant =
-            self.observation.as_ref().is_some_and(|observation| observation.view == View::Vacant);
-        let (reason, advice) = if !connected {
-            (format!("{store} is unreachable"), "check --url, and that the store is running")
-        } else if let Some(refusal_reason) = &self.refusal_reason {
-            (format!("this candidate was refused: {refusal_reason}"), "see tenure status")
-        } else if is_vacant && self.has_slots {
-            return Failure::new(
-                Exit::Unavailable,
-                "not elected in time, although a slot may be free: nothing ran",
-                idle_reason.map_or_else(
-                    || format!("{store} is slow, or a slot is paused"),
-                    |reason| format!("{store} is slow, or {reason}"),
-                ),
-                "allow more time with --timeout or --wait",
-            );
-        } else if is_vacant && self.is_paused {
-            let advice = "end the pause with tenure resume, and start this again";
-            return Failure::new(
-                Exit::Unavailable,
-                "not elected in time: nothing ran",
-                "the election is paused",
-                advice,
-            );
-        } else if is_vacant {
-            return Failure::new(
-                Exit::Unavailable,
-                "not elected in time, and there is no leader: nothing ran",
-                format!("{store} has not elected any candidate yet"),
-                match idle_reason {
-                    Some(reason) => format!("allow more time with --wait: {reason}"),
-                    None => String::from(
-                        "check with tenure status whether the election is paused, or allow more \
-                         time with \
-                         --wait",
-                    ),
-                },
-            );
-        } else {
-            let reason =
-                self.unknown_reason().unwrap_or_else(|| String::from("the request timed out"));
-            (format!("{store}: {reason}"), "check that a majority of its nodes is running")
+    pub(crate) fn not_elected_failure(&self, store: &str, idle_reason: Option<&str>) -> Failure {
+        let failure = |summary: &str, reason: String, advice: String| {
+            Failure::new(Exit::Unavailable, format!("{summary}: nothing ran"), reason, advice)
         };
-        let advice = format!("{advice}; then start this again, or allow more time with --wait");
-        Failure::new(Exit::Unavailable, summary, reason, advice)
+        let unknown = |reason: String, advice: &str| {
+            let advice = format!("{advice}; then start this again, or allow more time with --wait");
+            failure("not elected in time, and the leader is unknown", reason, advice)
+        };
+        let no_leader = |reason: String| {
+            let advice = match idle_reason {
+                Some(note) => format!("allow more time with --wait: {note}"),
+                None => {
+                    "check the election with tenure status, or allow more time with --wait".into()
+                }
+            };
+            failure("not elected in time, and there is no leader", reason, advice)
+        };
+        let outage = |reason: &str| {
+            unknown(format!("{store}: {reason}"), "check that a majority of its nodes is running")
+        };
+        if let Some(reason) = &self.refusal_reason {
+            return unknown(format!("this candidate was refused: {reason}"), "see tenure status");
+        }
+        if self.has_slots && self.is_vacant() {
+            let reason =
+                format!("{store} is slow, or {}", idle_reason.unwrap_or("a slot is paused"));
+            let advice = "allow more time with --timeout or --wait".into();
+            return failure("not elected in time, although a slot may be free", reason, advice);
+        }
+        if let Some(reason) = self.unknown_reason() {
+            return outage(&reason);
+        }
+        match &self.obstacle {
+            Obstacle::NoResponse => wait_ended_failure(format!("{store} has not responded yet")),
+            Obstacle::Paused => {
+                let advice = "end the pause with tenure resume, and start this again".into();
+                failure("not elected in time", self.obstacle.to_string(), advice)
+            }
+            Obstacle::Outage(reason) => outage(reason),
+            Obstacle::GracePeriod => no_leader(self.obstacle.to_string()),
+            _ => no_leader(format!("{store} has not elected any candidate yet")),
+        }
     }
 }
 
@@ -371,9 +371,16 @@ mod tests {
     fn queue_position_in_a_vacant_election_does_not_imply_another_leader() {
         let mut single = new_tracker(false);
         single.on_queued();
-        assert!(single.has_other_leader() && !single.can_give_up());
         single.on_observation(&observation_of(View::Vacant));
-        assert!(!single.has_other_leader());
+        for (obstacle, is_busy, can_give_up) in [
+            (Obstacle::KeptForOthers, true, true),
+            (Obstacle::Held, true, false),
+            (Obstacle::GracePeriod, false, false),
+            (Obstacle::Vacant, false, false),
+        ] {
+            single.on_obstacle(obstacle);
+            assert_eq!((single.has_other_leader(), single.can_give_up()), (is_busy, can_give_up));
+        }
         single.on_observation(&observation_of(led_by("me")));
         assert!(!single.has_other_leader(), "the leader is this process's earlier tenure");
         // Another process may use the same id, but this process's own tenure does not count as

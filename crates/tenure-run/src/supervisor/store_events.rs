@@ -9,6 +9,7 @@ use tenure_command::{
 };
 use tenure_core::{
     CandidateId, ElectionName, Observation, Token, View,
+    backend::Obstacle,
     job::{Mode, RetryPolicy, Start, scheduler::Progress},
 };
 use tenure_quorum::clock;
@@ -63,7 +64,14 @@ impl Supervisor {
             }
             StoreEvent::Overtaken(leader) => self.on_overtaken(leader),
             StoreEvent::Paused if is_campaigning => self.on_paused(will_wait),
-            StoreEvent::Paused => candidacy.leader_tracker.is_paused = true,
+            StoreEvent::Paused => candidacy.leader_tracker.on_obstacle(Obstacle::Paused),
+            // Once the wait is over, its reason stands.
+            StoreEvent::Obstructed(obstacle) => {
+                if is_campaigning {
+                    candidacy.leader_tracker.on_obstacle(obstacle);
+                    self.update_other_leader();
+                }
+            }
             StoreEvent::Unresponsive | StoreEvent::ReleaseUnacknowledged => {}
             StoreEvent::Waiting(position, has_queue) => {
                 event_log.emit(&candidacy.queue(position, has_queue, will_wait));
@@ -131,6 +139,7 @@ impl Supervisor {
                     }
                 }
                 event_log.emit(&Event::Refused { reason });
+                self.handle(Input::StoreAnswered);
             }
             StoreEvent::Failed(failure) => {
                 let is_unavailable = failure.exit == Exit::Unavailable;
@@ -204,7 +213,7 @@ impl Supervisor {
     fn on_paused(&mut self, will_wait: bool) {
         let election = &self.settings.election;
         if will_wait {
-            self.candidacy.leader_tracker.is_paused = true;
+            self.candidacy.leader_tracker.on_obstacle(Obstacle::Paused);
             let reason = format!("the election is paused; run tenure resume {election}");
             self.event_log.emit(&Event::Refused { reason });
         // With `--slots`, do not give up: each slot is a separate election, which may not be paused.
@@ -225,7 +234,7 @@ impl Supervisor {
         let knew_leader = self.candidacy.knows_leader;
         self.event_log.emit_all(self.candidacy.on_observation(observation));
         let token = observation.view.leader().map(|leader| leader.token);
-        self.candidacy.leader_tracker.is_paused &= token.is_none();
+        self.candidacy.warn_if_nested(&self.settings, token);
         if (self.candidacy.knows_leader && !knew_leader) || token > self.candidacy.last_leader {
             outage::end();
         }
@@ -262,6 +271,9 @@ impl Supervisor {
         self.handle(Input::OtherLeaderKnown(self.candidacy.leader_tracker.has_other_leader()));
         if self.settings.options.timing.no_wait && self.candidacy.leader_tracker.can_give_up() {
             self.handle(Input::GiveUp);
+        }
+        if self.candidacy.leader_tracker.has_answer() {
+            self.handle(Input::StoreAnswered);
         }
     }
 }

@@ -30,6 +30,7 @@ impl Candidate {
     /// | event | effect on the work | next step |
     /// |---|---|---|
     /// | the work returns a value | finished | resigns, withdraws, returns the value |
+    /// | it returns a value after a loss that it has not seen | finished | returns [`Error::Lost`]; a [service](Candidate::service) returns the value |
     /// | it returns an error while leading | finished | resigns, withdraws, returns the error |
     /// | leadership is lost | its future is dropped, and is never polled after the deadline | contends again; the next tenure calls `work` again |
     /// | it returns an error after a loss | finished | contends again; the error is passed to [`Candidate::on_lost`], or dropped with a logged warning |
@@ -246,7 +247,7 @@ impl Candidate {
     /// The `Lead` that the work gets. A service is `Supervised`: once it has seen a reason to stop, such as a
     /// failed `Lead::check`, an `Ok` from it does not count as finished.
     fn work_handle(&self, lead: &Lead) -> Lead {
-        lead.with_role(if self.is_service == Some(true) { Role::Supervised } else { Role::Holder })
+        lead.with_role(if self.is_service == Some(true) { Role::Supervised } else { Role::Locked })
     }
 
     fn record_service(&self, lead: &Lead) -> ServiceRecorder {
@@ -272,7 +273,7 @@ impl<H> Runner<H> {
     ///
     /// # Cancel safety
     /// As [`Candidate::run`].
-    pub async fn run<T, E, F, W>(self, work: F) -> Result<T, E>
+    pub async fn run<T, E, F, W>(self, mut work: F) -> Result<T, E>
     where
         H: FnMut(Lost, Option<E>) -> Result<(), E>,
         F: FnMut(Lead) -> W,
@@ -280,8 +281,12 @@ impl<H> Runner<H> {
         E: From<Error>,
     {
         let warn = self.candidate.warn_of_error();
+        let work = move |lead: Lead| {
+            let work = Box::pin(work(lead.clone()));
+            async move { work.await.map(|value| lead.unless_lost_unseen(value)) }
+        };
         let Ok(value) = self.lead_until(pending::<Infallible>(), work).await.inspect_err(warn)?;
-        Ok(value)
+        Ok(value.map_err(Error::from)?)
     }
 
     /// See [`Candidate::run_until`].
@@ -398,7 +403,8 @@ impl<H> Runner<H> {
             let lead = leadership.lead();
             let mut recorder = candidate.record_service(&lead);
             let handle = candidate.work_handle(&lead);
-            let work_result = handle.sync_scope(|| work(&handle));
+            let work_result =
+                handle.sync_scope(|| work(&handle)).map(|value| handle.unless_lost_unseen(value));
             // Blocking work may respond to a handover request by returning an error.
             let is_handover_error = work_result.is_err() && lead.is_handover_asked();
             let lost = lead
@@ -411,7 +417,7 @@ impl<H> Runner<H> {
                 final_result(&lead, Some(work_result), lost, false, on_lost.as_mut())
             {
                 wait(campaign.withdraw(WITHDRAW_TIMEOUT));
-                return outcome;
+                return Ok(outcome?.map_err(Error::from)?);
             }
             campaign = wait(candidate.next_campaign(campaign, &lead))?;
         }

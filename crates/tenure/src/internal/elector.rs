@@ -14,7 +14,7 @@ use tenure_core::{
 };
 use tokio::sync::oneshot;
 
-use super::ElectorExt;
+use super::{ElectorExt, ObstacleWatch};
 #[cfg(has = "client")]
 use crate::storage::reports::to_result;
 use crate::{
@@ -26,7 +26,6 @@ use crate::{
         services,
         views::{READ_BATCH_SIZE, read_views},
     },
-    system::lock,
 };
 
 impl ElectorExt for Elector {
@@ -37,8 +36,20 @@ impl ElectorExt for Elector {
         response.await.map_err(|_| Error::Closed)
     }
 
-    fn outage(&self) -> Option<String> {
-        lock(&self.shared().outage).clone()
+    fn watch_obstacle(&self, election: ElectionName) -> ObstacleWatch {
+        self.shared().obstacles.watch(election)
+    }
+
+    async fn is_paused(&self, election: &ElectionName) -> bool {
+        #[cfg(has = "client")]
+        if let StoreHandle::Quorum(client) = self.store() {
+            let (client, election) = (client.clone(), election.clone());
+            let is_paused =
+                self.run_on_worker(async move { Ok(client.is_paused(&election).await) });
+            return is_paused.await.unwrap_or(false);
+        }
+        let marks = self.marks(vec![election.clone()]).await.unwrap_or_default();
+        marks.iter().any(|marks| marks.is_paused && marks.holder.is_none())
     }
 
     fn limit_poll_interval(&self, max: Duration) {

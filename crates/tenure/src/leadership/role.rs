@@ -1,12 +1,15 @@
 //! Distinguishes the `Lead` handles of the work itself from those of other code. Only the work's own calls
 //! show whether it is alive, and whether it was told to stop.
 
-use std::{pin::Pin, sync::Arc};
+use std::{
+    pin::Pin,
+    sync::{Arc, atomic::Ordering},
+};
 
 use tokio::task::futures::TaskLocalFuture;
 
 use super::Lead;
-use crate::{Elector, tenure::Tenure};
+use crate::{Elector, Lost, tenure::Tenure};
 
 tokio::task_local! {
     /// The handles of the work that is running on this thread: several if it has taken a lock.
@@ -18,7 +21,9 @@ tokio::task_local! {
 pub(crate) enum Role {
     /// A service or a job. If it returns after it has seen a reason to stop, it counts as interrupted.
     Supervised,
-    /// Any other holder, such as a lock's body. Its caller gets the result even after a failed check.
+    /// Any other work, such as a lock's. Its caller gets the result even after a failed check.
+    Locked,
+    /// The code that holds the `Leadership`.
     Holder,
     /// Code outside the work, such as a request handler.
     Bystander,
@@ -70,8 +75,21 @@ impl Lead {
     }
 
     pub(crate) fn on_stop_seen(&self) {
-        if self.role == Role::Supervised {
-            self.tenure.mark_stop_observed();
+        match self.role {
+            Role::Supervised => self.tenure.mark_stop_observed(),
+            Role::Locked => self.tenure.is_stop_seen_by_lock.store(true, Ordering::Relaxed),
+            Role::Holder | Role::Bystander => {}
+        }
+    }
+
+    /// Passes on the value of work that has just returned, unless that has outlasted its lock without seeing
+    /// the loss. Another process may then have held the lock meanwhile, and only an error can tell the caller.
+    pub(crate) fn unless_lost_unseen<T>(&self, value: T) -> Result<T, Lost> {
+        let is_seen = self.tenure.is_stop_seen_by_lock.load(Ordering::Relaxed)
+            || self.tenure.is_stop_observed();
+        match self.validate() {
+            Err(lost) if self.role == Role::Locked && !is_seen => Err(lost),
+            _ => Ok(value),
         }
     }
 }

@@ -8,7 +8,8 @@ use std::{
 use core::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName, Moment, SessionId, Token,
-    candidate::{Loss, Notice},
+    backend::Obstacle,
+    candidate::{HolderStatus, Loss, Notice},
 };
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -32,6 +33,10 @@ struct CampaignState {
     next_stall_check: Option<Moment>,
     /// The application has ended the campaign, but the store has not confirmed that yet.
     is_abandoned: bool,
+    /// On a quorum: it has queued the candidate, and has not granted it the election since.
+    is_queued: bool,
+    /// On a quorum: its last notification showed no holder.
+    is_vacant: bool,
 }
 
 impl CampaignState {
@@ -85,6 +90,8 @@ impl CampaignTable {
             tenure,
             next_stall_check,
             is_abandoned,
+            is_queued: false,
+            is_vacant: false,
         };
         self.by_election.insert(election, campaign);
     }
@@ -95,6 +102,28 @@ impl CampaignTable {
 
     pub(super) fn contains(&self, election: &ElectionName) -> bool {
         self.by_election.contains_key(election)
+    }
+
+    pub(super) fn set_obstacle(&self, election: &ElectionName, obstacle: Obstacle) {
+        if self.contains(election) {
+            self.shared.obstacles.set(election, obstacle);
+        }
+    }
+
+    /// A quorum keeps the queue itself, so the obstacle of a queued candidate follows from who leads.
+    pub(super) fn on_queued_at_quorum(&mut self, election: &ElectionName) {
+        let Some(campaign) = self.by_election.get_mut(election) else { return };
+        campaign.is_queued = true;
+        let obstacle = if campaign.is_vacant { Obstacle::Vacant } else { Obstacle::Held };
+        self.set_obstacle(election, obstacle);
+    }
+
+    pub(super) fn on_quorum_update(&mut self, election: &ElectionName, status: &HolderStatus) {
+        let Some(campaign) = self.by_election.get_mut(election) else { return };
+        campaign.is_vacant = status.holder.is_none();
+        if campaign.is_queued {
+            self.on_queued_at_quorum(election);
+        }
     }
 
     pub(super) fn leads_any(&self) -> bool {
@@ -262,6 +291,7 @@ impl CampaignTable {
         let _ = campaign.updates.send(CampaignUpdate::Notice(notice).into());
         if has_ended {
             self.by_election.remove(&election);
+            self.shared.obstacles.clear(&election);
         }
     }
 
@@ -277,6 +307,8 @@ impl CampaignTable {
             campaign.tenure.is_none(),
             "the previous tenure's work stops before the next grant"
         );
+        campaign.is_queued = false;
+        self.shared.obstacles.clear(election);
         let candidate = campaign.candidate.clone();
         let tenure = Arc::new(Tenure::new(
             election.clone(),

@@ -22,8 +22,8 @@ use tenure_core::{
     timing::Ttl,
 };
 use tokio::{
-    sync::{Mutex, oneshot, watch},
-    task::JoinSet,
+    sync::{oneshot, watch},
+    task::{JoinError, JoinSet},
 };
 
 use self::duplicates::DuplicateIds;
@@ -41,8 +41,6 @@ const MAX_IN_FLIGHT: usize = 16;
 /// Releases have a limit of their own. A successor waits for each, so they must not queue behind other
 /// requests.
 const MAX_RELEASES_IN_FLIGHT: usize = 32;
-/// An announcement adds this process to an election's list of standbys, or removes it.
-const MAX_ANNOUNCEMENTS_IN_FLIGHT: usize = 8;
 /// How long a release waits for its entry in the history. A slower write goes on in the background.
 const RECORD_END_WAIT: Duration = Duration::from_millis(500);
 
@@ -71,8 +69,7 @@ pub(super) struct StoreConnection {
     /// The elections that this process contends for, with its id in each.
     contended_elections: BTreeMap<ElectionName, CandidateId>,
     duplicate_ids: DuplicateIds,
-    announcement_tasks: JoinSet<()>,
-    announcement_locks: [Arc<Mutex<()>>; MAX_ANNOUNCEMENTS_IN_FLIGHT],
+    announcement_tasks: JoinSet<ElectionName>,
     /// The last tenure that ended in each election, if a service's history should have its end.
     tenure_ends: BTreeMap<ElectionName, (Token, EndReason, WallTime)>,
     /// The duration of the last operation, if that was an acquisition.
@@ -116,7 +113,6 @@ impl StoreConnection {
             contended_elections: BTreeMap::new(),
             duplicate_ids: DuplicateIds::new(process),
             announcement_tasks: JoinSet::new(),
-            announcement_locks: Default::default(),
             tenure_ends: BTreeMap::new(),
             acquire_round_trip: None,
         }
@@ -153,9 +149,11 @@ impl StoreConnection {
             // A fixed order lets tests replay a schedule. Only changes are unbounded, so they go last.
             tokio::select! {
                 biased;
-                Some(completion) = self.operation_tasks.join_next() => self.on_operation_done(completion),
+                Some(completion) = self.operation_tasks.join_next() => self.on_operation_done(unwrap_task(completion)),
                 Some(released) = self.dead_holder_releases.join_next() => self.on_dead_holder_released(released.ok()),
-                Some(_) = self.announcement_tasks.join_next() => {}
+                Some(announced) = self.announcement_tasks.join_next() => {
+                    self.adapter.on_announced(&unwrap_task(announced), system::moment());
+                }
                 leases = self.death_watcher.next_death() => leases.into_iter().for_each(|lease| self.release_dead_holder(lease)),
                 change = self.backend.changed() => self.on_change(change),
             }
@@ -176,30 +174,23 @@ impl StoreConnection {
         self.adapter.changed(change, now);
     }
 
-    fn on_operation_done(&mut self, completion: Result<Completion, tokio::task::JoinError>) {
-        match completion {
-            Ok(Completion { number, kind, result, requests, round_trip }) => {
-                for (lease, request) in requests {
-                    self.adapter.on_request(
-                        &lease.election,
-                        lease.token,
-                        request,
-                        system::moment(),
-                    );
-                }
-                self.acquire_round_trip =
-                    matches!(kind, OperationKind::Acquire(_)).then_some(round_trip);
-                self.requests.on_done(number);
-                self.releases.on_done(number);
-                self.last_error = result.as_ref().err().cloned();
-                self.predecessors.on_response(result.is_ok(), round_trip, system::moment());
-                self.track_refusal(kind, &result);
-                self.adapter.on_result(number, result, system::moment());
-            }
-            // Operations are never aborted, so this is a panic. Propagate it: a lease must not be
-            // half renewed.
-            Err(error) => std::panic::resume_unwind(error.into_panic()),
+    fn on_operation_done(&mut self, completion: Completion) {
+        let Completion { number, kind, result, requests, round_trip } = completion;
+        for (lease, request) in requests {
+            self.adapter.on_request(&lease.election, lease.token, request, system::moment());
         }
+        let is_acquisition = matches!(kind, OperationKind::Acquire(_));
+        self.acquire_round_trip = is_acquisition.then_some(round_trip);
+        // A store may begin to listen only once a candidate has to wait.
+        if is_acquisition && self.has_controls() {
+            self.adapter.set_notified(self.backend.capabilities().pushed == Guarantee::Yes);
+        }
+        self.requests.on_done(number);
+        self.releases.on_done(number);
+        self.last_error = result.as_ref().err().cloned();
+        self.predecessors.on_response(result.is_ok(), round_trip, system::moment());
+        self.track_refusal(kind, &result);
+        self.adapter.on_result(number, result, system::moment());
     }
 
     /// Reports each refusal reason once. The refused request is retried in the background.
@@ -239,17 +230,16 @@ impl StoreConnection {
     /// collects its events for `next`. Then starts the queued operations for which there is room.
     fn process_effects(&mut self) {
         while let Some(announcement) = self.adapter.poll_announcement() {
-            let (backend, lock) =
-                (Arc::clone(&self.backend), self.announcement_lock(&announcement.request.election));
-            let timeout = self.write_timeout;
+            let (backend, timeout) = (Arc::clone(&self.backend), self.write_timeout);
             self.announcement_tasks.spawn(async move {
-                let _guard = lock.lock().await;
-                let Some(controls) = backend.controls() else { return };
-                if tokio::time::timeout(timeout, controls.announce(announcement)).await
-                    != Ok(Ok(()))
+                let election = announcement.request.election.clone();
+                if let Some(controls) = backend.controls()
+                    && tokio::time::timeout(timeout, controls.announce(announcement)).await
+                        != Ok(Ok(()))
                 {
                     tracing::debug!("the list of standbys was not updated");
                 }
+                election
             });
         }
         while let Some(effect) = self.adapter.poll() {
@@ -291,23 +281,12 @@ impl StoreConnection {
         }
     }
 
-    /// An election always gets the same one of a few locks. That keeps its announcements in order, and limits
-    /// how many are in flight.
-    fn announcement_lock(&self, election: &ElectionName) -> Arc<Mutex<()>> {
-        let hash: usize = election.as_str().bytes().map(usize::from).sum();
-        Arc::clone(&self.announcement_locks[hash % MAX_ANNOUNCEMENTS_IN_FLIGHT])
-    }
-
     fn spawn_operation(&mut self, number: u64, operation: StoreOperation) {
         let backend = Arc::clone(&self.backend);
         let (kind, waiter) = (OperationKind::of(&operation), self.adapter.waiter_of(&operation));
         let timeout = if kind == OperationKind::Read { self.timeout } else { self.write_timeout };
-        // A process may exit as soon as it has the result of a withdrawal or a release. So a withdrawal's
-        // result waits for pending announcements, and a release's for the entry in the service's history.
-        let announcements = match &operation {
-            StoreOperation::Withdraw { election, .. } => Some(self.announcement_lock(election)),
-            _ => None,
-        };
+        // A process may exit as soon as it has the result of a release, so that waits for the entry in the
+        // service's history.
         let end = match &operation {
             StoreOperation::Release { lease, .. } => {
                 self.tenure_ends.get_key_value(&lease.election)
@@ -323,9 +302,6 @@ impl StoreConnection {
             let result = tokio::time::timeout(timeout, response).await;
             let result = result.unwrap_or_else(|_| Err(timeout_error(timeout)));
             let round_trip = system::moment().since(sent_at);
-            if let Some(lock) = announcements {
-                drop(tokio::time::timeout(timeout, lock.lock()).await);
-            }
             if let Some((election, (token, reason, at))) = end.filter(|_| result.is_ok()) {
                 let write = tokio::spawn(async move {
                     services::record_end(&*backend, election, token, reason, Some(at)).await;
@@ -435,7 +411,6 @@ impl StoreConnection {
         now: Moment,
     ) {
         self.adapter.follow_lazily(election, now);
-        self.adapter.set_notified(self.backend.capabilities().pushed == Guarantee::Yes);
         self.adapter.set_queueing(election, queueing, now);
         self.process_effects();
     }
@@ -479,4 +454,9 @@ impl StoreConnection {
     pub(super) fn has_pending_requests(&self) -> bool {
         self.adapter.has_open_requests() || !self.announcement_tasks.is_empty()
     }
+}
+
+/// These tasks are never aborted, so an error is a panic. It is propagated: a lease must not be half renewed.
+fn unwrap_task<T>(joined: Result<T, JoinError>) -> T {
+    joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }

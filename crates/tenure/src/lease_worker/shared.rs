@@ -15,7 +15,7 @@ use tokio::sync::{
     watch,
 };
 
-use super::WorkerCommand;
+use super::{WorkerCommand, obstacles::Obstacles};
 use crate::{
     Error,
     events::EventDispatcher,
@@ -34,8 +34,7 @@ pub(crate) struct ElectorState {
     pub(crate) mem_store: OnceLock<MemStoreHandle>,
     /// The application was told that this store ignores priorities and ranks.
     pub(crate) has_warned_of_precedence: AtomicBool,
-    /// Why the store does not respond, once that has been reported.
-    pub(crate) outage: Mutex<Option<String>>,
+    pub(crate) obstacles: Obstacles,
     /// Whether another elector may resume this elector's tenure. See `Lead::ticket`.
     is_ticket_issued: AtomicBool,
     commands: WeakUnboundedSender<WorkerCommand>,
@@ -54,7 +53,7 @@ impl ElectorState {
             events,
             mem_store,
             has_warned_of_precedence,
-            outage: Mutex::default(),
+            obstacles: Obstacles::default(),
             is_ticket_issued,
             commands,
             tenures,

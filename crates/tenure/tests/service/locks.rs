@@ -6,7 +6,7 @@ use core::{
 };
 use std::sync::Arc;
 
-use tenure::{Error, testing};
+use tenure::{Error, Lead, Obstacle, testing};
 use tenure_test_support::assert_safe;
 use tokio::{
     sync::Mutex,
@@ -60,6 +60,55 @@ async fn loss_is_an_error() {
         pending::<Result<(), Error>>().await
     });
     assert!(matches!(with_timeout(locked).await, Err(Error::Lost(_))));
+}
+
+/// The work blocks its thread while the lease is lost, so it cannot be dropped.
+#[tokio::test]
+async fn work_that_outlasts_its_lock_fails_unless_it_has_seen_the_loss() {
+    for (checks, own_result, expected) in
+        [(false, Ok(()), "Err(Lost"), (true, Ok(()), "Ok"), (false, Err(()), "Err(Closed")]
+    {
+        let elector = elector(&format!("outlasts-{checks}-{}", own_result.is_ok())).await;
+        let work = |lead: &Lead| {
+            tenure::blocking::wait(testing::lose_lease(&elector)).unwrap();
+            assert!(!checks || lead.check().is_err());
+            own_result.map_err(|()| Error::Closed)
+        };
+        let locked = elector.candidate("e", "a").lock(HOUR, |lead| async move { work(&lead) });
+        let mut results = vec![with_timeout(locked).await];
+        // After an error, `run` contends again.
+        if own_result.is_ok() {
+            results.push(
+                with_timeout(elector.candidate("e", "a").run(|lead| async move { work(&lead) }))
+                    .await,
+            );
+            let service = elector.candidate("service", "a").service(true);
+            assert!(
+                checks
+                    || with_timeout(service.run(|lead| async move { work(&lead) })).await.is_ok()
+            );
+        }
+        assert!(results.iter().all(|it| format!("{it:?}").starts_with(expected)), "{results:?}");
+    }
+}
+
+#[tokio::test]
+async fn wait_of_zero_gets_a_free_lock_and_names_what_else_is_in_the_way() {
+    let (one, two) = (elector("no-wait").await, elector("no-wait").await);
+    let try_lock = || one.candidate("e", "a").lock(Duration::ZERO, |_| ready(Ok(())));
+    try_lock().await.unwrap();
+    let holder = become_leader(&two, "b").await;
+    assert!(matches!(try_lock().await, Err(Error::LockTimeout(_))));
+    two.election("e").pause().await.unwrap();
+    drop(holder);
+    while two.leader("e").await.unwrap().view.leader().is_some() {
+        sleep(STEP).await;
+    }
+    let result = try_lock().await;
+    assert!(
+        matches!(result, Err(Error::LockUnavailable { obstacle: Obstacle::Vacant, .. })),
+        "{result:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -51,6 +51,8 @@ impl Lock {
 pub(crate) struct LockQueue {
     pub(super) violation: FirstViolation,
     locks: BTreeMap<ElectionName, Lock>,
+    /// How long the store takes to answer an announcement. A waiter can say that it has left only after that.
+    pub(crate) announcement_delay: u64,
 }
 
 impl LockQueue {
@@ -71,9 +73,14 @@ impl LockQueue {
 
     /// Nobody is notified of that, so the next waiter finds out by polling.
     pub(crate) fn on_gave_up(&mut self, now: u64, process: usize, election: &ElectionName) {
+        self.lock(election).waiters.remove(&process);
+        self.excuse_departure(now, election);
+    }
+
+    fn excuse_departure(&mut self, now: u64, election: &ElectionName) {
+        let noticed_at = now + self.announcement_delay + MAX_POLL_INTERVAL;
         let lock = self.lock(election);
-        lock.waiters.remove(&process);
-        lock.excused_until = lock.excused_until.max(now + MAX_POLL_INTERVAL);
+        lock.excused_until = lock.excused_until.max(noticed_at);
     }
 
     pub(crate) fn on_frozen_or_killed(&mut self, now: u64, process: usize) {
@@ -84,6 +91,9 @@ impl LockQueue {
     }
 
     pub(crate) fn on_granted(&mut self, now: u64, process: usize, election: &ElectionName) {
+        if self.announcement_delay > 0 {
+            self.excuse_departure(now, election);
+        }
         let lock = self.lock(election);
         lock.free_since = None;
         let Some(winner) = lock.waiters.remove(&process) else { return };

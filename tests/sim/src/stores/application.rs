@@ -39,6 +39,7 @@ impl World {
                 let process = &mut self.processes[index];
                 process.adapter.follow(&election, now);
                 if self.store == Store::Locks {
+                    process.adapter.set_notified(self.is_notified);
                     process.adapter.set_queueing(&election, Queueing::Join, now);
                 }
                 // A freeze can still end the session, and with it the place, until a lease after the thaw.

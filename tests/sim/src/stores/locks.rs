@@ -18,6 +18,10 @@ impl World {
     pub(super) fn drill_locks(&mut self) -> Result<(), Violation> {
         let is_notified = self.rng.percent(50);
         self.hints_lost_until = if is_notified { 0 } else { u64::MAX };
+        self.is_notified = is_notified;
+        // Above a second, places are due faster than they can be written.
+        self.announcement_delay = self.rng.pick(&[0, 0, 400, 1500]) * MS;
+        self.invariants.lock_queue.announcement_delay = self.announcement_delay;
         let max_hold = self.rng.pick(&[50, 400, 6000]) * MS;
         self.max_lock_hold = Some(max_hold);
         self.trace.line(self.now, || format!("the drill of locks begins, notified: {is_notified}"));
@@ -45,7 +49,7 @@ impl World {
                 }
             }
         }
-        self.max_lock_hold = None;
+        (self.max_lock_hold, self.announcement_delay) = (None, 0);
         self.invariants.lock_queue.reset();
         self.stop_faults();
         self.run_until(self.now + max_hold)

@@ -6,7 +6,7 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, Token,
     backend::{
         AcquireRequest, Announcement, AnnouncementKind, Attempt, Change as Hint, ElectionState,
-        HeldLease, LeaderRequest, MarkWrite, Marks, StoreOperation, StoreResponse,
+        HeldLease, LeaderRequest, MarkWrite, Marks, Obstacle, StoreOperation, StoreResponse,
     },
     candidate::Phase,
     ledger::Command,
@@ -109,7 +109,8 @@ impl LeaseStore {
             StoreOperation::Acquire(request)
                 if self.marks(&request.election).is_some_and(|it| it.is_paused) =>
             {
-                return Attempt::blocked(states.remove(0)).into();
+                return Attempt { state: states.remove(0), blocked_by: Some(Obstacle::Paused) }
+                    .into();
             }
             StoreOperation::Acquire(request) => std::slice::from_ref(&request.election),
             StoreOperation::Look(elections) => elections.as_slice(),
@@ -157,14 +158,30 @@ impl LeaseStore {
 impl World {
     /// Only waiters for locks depend on announcements, so those of other candidates bypass the network.
     pub(super) fn send_announcement(&mut self, from: usize, announcement: Announcement) {
+        let (election, now) = (announcement.request.election.clone(), self.moment(from));
         if self.store != Store::Locks {
-            return self.model.announce(announcement, self.clock.at(self.now));
+            self.model.announce(announcement, self.clock.at(self.now));
+            return self.processes[from].adapter.on_announced(&election, now);
         }
-        if self.faults_stopped || !self.rng.permille(self.faults.loss_rate) {
+        if self.mutant == Some(StoreMutant::AnnouncementsPileUp) && self.announcement_delay > 0 {
+            let process = &mut self.processes[from];
+            process.adapter.on_announced(&election, now);
+            let delay = process.piled_up_until.saturating_sub(self.now);
+            process.piled_up_until = self.now + delay + self.announcement_delay;
+            return self.schedule(delay, Event::Announce(from, announcement));
+        }
+        let is_lost = !self.faults_stopped && self.rng.permille(self.faults.loss_rate);
+        let ends_after = if is_lost {
+            self.ttl_ns()
+        } else {
             let arrives_at = self.processes[from].announced_at.max(self.now + self.latency());
             self.processes[from].announced_at = arrives_at;
             self.schedule(arrives_at - self.now, Event::Announce(from, announcement));
-        }
+            arrives_at - self.now + self.latency() + self.announcement_delay
+        };
+        let (generation, input) =
+            (self.processes[from].generation, ProcessInput::Announced(election));
+        self.schedule(ends_after, Event::Deliver { to: from, generation, input });
     }
 
     pub(super) fn receive_announcement(&mut self, from: usize, announcement: Announcement) {

@@ -59,6 +59,8 @@ mutants! {
     PlaceOutlastsWaiter = "place-outlasts-waiter" by "lock_stall",
     /// A waiter keeps its place when it gets the lock or gives up.
     PlaceNotWithdrawn = "place-not-withdrawn" by "lock_order" | "lock_stall",
+    /// Every announcement is sent, however many wait behind a slow one.
+    AnnouncementsPileUp = "announcements-pile-up" by "lock_order" | "lock_stall",
     /// A waiter learns of a release only by polling, although the store notifies it.
     WaiterIgnoresHints = "waiter-ignores-hints" by "lock_stall",
     /// The resource accepts every write.
@@ -86,6 +88,7 @@ impl StoreMutant {
             | Self::RenewalLosesPlace
             | Self::PlaceOutlastsWaiter
             | Self::PlaceNotWithdrawn
+            | Self::AnnouncementsPileUp
             | Self::WaiterIgnoresHints => Store::Locks,
             Self::WaitsForHints => Store::WatchGaps,
             Self::WritesBlindly

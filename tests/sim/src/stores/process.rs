@@ -37,6 +37,8 @@ pub(super) struct Process {
     pub(super) cut_until: u64,
     /// When its last announcement reaches the store.
     pub(super) announced_at: u64,
+    /// For [`StoreMutant::AnnouncementsPileUp`]: when the last of them will have been answered.
+    pub(super) piled_up_until: u64,
     inbox: VecDeque<ProcessInput>,
     wakes_at: u64,
     /// Operations awaiting a response. A renewal has its session and number.
@@ -65,6 +67,7 @@ impl Process {
             paused_until: 0,
             cut_until: 0,
             announced_at: 0,
+            piled_up_until: 0,
             inbox: VecDeque::new(),
             wakes_at: u64::MAX,
             in_flight: BTreeMap::new(),
@@ -151,7 +154,7 @@ impl World {
                     self.processes[index].contender.on_renewed(session, renewal, now);
                 }
                 if let Some((session, renewal)) = self.processes[index].last_renewal
-                    && matches!(&result, Ok(StoreResponse::States(_) | StoreResponse::Blocked(_)))
+                    && matches!(&result, Ok(StoreResponse::States(_) | StoreResponse::Blocked(..)))
                     && self.processes[index].held_tenures.is_empty()
                     && self.has_mutant(StoreMutant::GrantCountsFromResponse)
                 {
@@ -180,6 +183,9 @@ impl World {
                         Err(error)
                     };
                 self.processes[index].adapter.on_result(number, result, now);
+            }
+            ProcessInput::Announced(election) => {
+                self.processes[index].adapter.on_announced(&election, now)
             }
             ProcessInput::Hint(_) if self.has_mutant(StoreMutant::WaiterIgnoresHints) => {}
             ProcessInput::Hint(change) => self.processes[index].adapter.changed(change, now),
@@ -308,6 +314,7 @@ impl World {
                     process.mutant_deadline = holder_deadline(now, self.ttl, drift);
                 }
             }
+            StoreEvent::Obstructed(..) => {}
             StoreEvent::Gone(session) => process.contender.on_session_gone(session, now),
             StoreEvent::Seen(update) => {
                 let leader_token = match &update.observation.view {

@@ -40,6 +40,8 @@ const MAX_ROLLBACK_STATES: usize = 64;
 pub(super) enum ProcessInput {
     Response(u64, Result<StoreResponse, StoreError>, Vec<(HeldLease, LeaderRequest)>),
     Timeout(u64),
+    /// The announcement for this election was answered, or has timed out.
+    Announced(ElectionName),
     Hint(Hint),
     Cas(Box<CasMessage>),
     Job(u64, Reply),
@@ -124,6 +126,10 @@ pub(crate) struct World {
     pub(super) hints_lost_until: u64,
     /// Set during the drill of locks: for how long a holder works at most.
     pub(super) max_lock_hold: Option<u64>,
+    /// In that drill: how much later than any other request an announcement is answered.
+    pub(super) announcement_delay: u64,
+    /// In that drill: the waiters rely on notifications.
+    pub(super) is_notified: bool,
     pub(super) processes: Vec<Process>,
     pub(super) resources: BTreeMap<ElectionName, Token>,
     pub(super) invariants: Invariants,
@@ -189,6 +195,8 @@ impl World {
             lost_revisions: Vec::new(),
             hints_lost_until: 0,
             max_lock_hold: None,
+            announcement_delay: 0,
+            is_notified: false,
             processes: Vec::new(),
             resources: BTreeMap::new(),
             invariants: Invariants::new(false),

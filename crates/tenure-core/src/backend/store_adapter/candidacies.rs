@@ -4,7 +4,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{
-    super::{AcquireRequest, ElectionState, HeldLease, LeaderRequest, StoreError, StoreEvent},
+    super::{
+        AcquireRequest, ElectionState, HeldLease, LeaderRequest, Obstacle, StoreError, StoreEvent,
+    },
     StoreAdapter, StoreOperation, StoreResponse,
     entry::PendingEnd,
     operations::PendingOperation,
@@ -20,6 +22,7 @@ impl StoreAdapter {
     pub(super) fn campaign(&mut self, request: RequestId, acquire: AcquireRequest, now: Moment) {
         let election = acquire.election.clone();
         let entry = self.entry(&election);
+        entry.waiter.on_campaign();
         if let Some(superseded) = entry.candidacy.pending_campaign.replace(request) {
             self.refuse(superseded, Refusal::NotCandidate { election: election.clone() });
         }
@@ -36,6 +39,8 @@ impl StoreAdapter {
         // Respond now: a contender cannot withdraw while its campaign is pending.
         if entry.candidacy.deferred_until.is_some() && entry.candidacy.pending_end.is_none() {
             entry.candidacy.pending_campaign = None;
+            let obstacle = entry.waiter.on_deferred();
+            self.emit_obstacle(&election, obstacle);
             self.emit(StoreEvent::Outcome(request, Outcome::Waiting { position: 1 }));
             self.update_announcement(&election, now);
         }
@@ -175,10 +180,14 @@ impl StoreAdapter {
             && entry.followed_since.is_some()
             && entry.reports.received_at().is_none_or(|at| at + poll_interval <= now);
         if matches!(result, Err(StoreError::Refused { .. })) {
-            // Stop renewing this waiter's place. A free lock is then no longer reported as kept for others.
+            // This waiter's place would keep others out, and make the lock look busy to them.
+            let withdrawal = entry.waiter.withdraw_place();
+            withdrawal.into_iter().for_each(|it| self.announcements.push(it));
             self.set_position(election, Position::Outside, now);
         }
         let Some(state) = result.as_ref().ok().and_then(StoreResponse::state).cloned() else {
+            let obstacle = self.entry(election).waiter.on_not_acquired(result);
+            self.emit_obstacle(election, obstacle);
             return self.retry_later(election, now);
         };
         let (token, holder_ttl) = (state.token_of(acquire.session), holder_ttl(&state));
@@ -193,10 +202,14 @@ impl StoreAdapter {
         if let Some(token) = token.filter(|_| must_extend || should_extend) {
             return self.extend_grant(acquire.clone(), token, state, now);
         }
-        let is_queued = token.is_none() && !matches!(result, Ok(StoreResponse::Blocked(_)));
+        let is_queued = token.is_none() && !matches!(result, Ok(StoreResponse::Blocked(..)));
         let position =
             if is_queued { Position::from_store(state.position) } else { Position::Outside };
         self.set_position(election, position, now);
+        if token.is_none() {
+            let obstacle = self.entry(election).waiter.on_not_acquired(result);
+            self.emit_obstacle(election, obstacle);
+        }
         let entry = self.entry(election);
         entry.candidacy.held_tenure = token.map(|token| (token, operation_id));
         let has_changed = entry.record_state(state, now) || token.is_some();
@@ -250,14 +263,29 @@ impl StoreAdapter {
         );
     }
 
+    pub(super) fn emit_obstacle(&mut self, election: &ElectionName, obstacle: Option<Obstacle>) {
+        if let Some(obstacle) = obstacle {
+            self.emit(StoreEvent::Obstructed(election.clone(), obstacle));
+        }
+    }
+
     /// Handles the response to a release or a withdrawal.
+    ///
+    /// A process may exit as soon as it has that result, or contend again. Its former place would then block
+    /// others, or give it another turn. So the result waits until the place is withdrawn.
     pub(super) fn on_end_result(
         &mut self,
-        acquire: &AcquireRequest,
-        result: &Result<StoreResponse, StoreError>,
+        acquire: AcquireRequest,
+        result: Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
-        let election = &acquire.election;
+        let election = &acquire.election.clone();
+        if let Ok(response) = &result
+            && self.announcements.is_withdrawing(election)
+        {
+            self.entry(election).deferred_end = Some((acquire, response.clone()));
+            return;
+        }
         // After a handover, stay out of the election until the successor has polled. That can take half a
         // lease, plus the time for the response.
         let margin = if self.policy.has_standbys { self.retry_delay } else { Duration::ZERO };
@@ -266,7 +294,7 @@ impl StoreAdapter {
         let entry = self.entry(election);
         debug_assert!(entry.is_in_flight, "an entry has one operation in flight at a time");
         entry.is_in_flight = false;
-        if entry.candidacy.acquire.as_ref() != Some(acquire) {
+        if entry.candidacy.acquire.as_ref() != Some(&acquire) {
             return self.process_now(election, now);
         }
         let Ok(response) = result else { return self.retry_later(election, now) };

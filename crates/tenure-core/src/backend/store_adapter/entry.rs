@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::{
     super::{AcquireRequest, ElectionState, ElectionUpdate, HeldLease, LeaderRequest},
-    StoreOperation,
+    StoreOperation, StoreResponse,
     reports::ReportTracker,
     waiter::Waiter,
 };
@@ -55,6 +55,8 @@ pub(super) struct ElectionEntry {
 
     // An election has one store operation at a time. These fields select the next one.
     pub(super) is_in_flight: bool,
+    /// The response to a release or withdrawal, which counts as in flight until the listing is withdrawn too.
+    pub(super) deferred_end: Option<(AcquireRequest, StoreResponse)>,
     /// The operation in flight is a read in place of an acquisition.
     pub(super) is_polling_by_read: bool,
     /// The election is in the adapter's queue of acquisitions. A release or a read may be in flight
@@ -72,6 +74,12 @@ impl ElectionEntry {
             && self.candidacy.acquire.is_none()
             && self.candidacy.pending_end.is_none()
             && !self.is_in_flight
+    }
+
+    /// Whether this process is a candidate that neither leads nor leaves.
+    pub(super) fn is_waiting(&self) -> bool {
+        let Candidacy { acquire, held_tenure, pending_end, .. } = &self.candidacy;
+        acquire.is_some() && held_tenure.is_none() && pending_end.is_none()
     }
 
     pub(super) fn held_token(&self) -> Option<Token> {
@@ -170,8 +178,7 @@ impl ElectionEntry {
 
     /// Records the state reported by the store. Returns whether it changed.
     pub(super) fn record_state(&mut self, state: ElectionState, now: Moment) -> bool {
-        let is_kept_for_others = state.holder.is_none() && self.waiter.is_queued();
-        let changed = self.reports.record(state, is_kept_for_others, now);
+        let changed = self.reports.record(state, now);
         if changed {
             self.waiter.on_lock_changed(now);
         }

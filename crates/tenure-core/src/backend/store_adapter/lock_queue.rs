@@ -84,10 +84,8 @@ impl StoreAdapter {
         }
     }
 
-    /// Handles the poll of a waiter with a place. Returns true if an acquisition follows at once.
-    ///
-    /// The state is then not reported. It would say that the lock is free, and a caller that gives up at that
-    /// moment would blame the store, although the lock was busy for its whole wait.
+    /// Handles the poll of a waiter with a place. Returns true if an acquisition follows at once, whose
+    /// response is reported instead.
     pub(super) fn acquires_after_read(
         &mut self,
         election: &ElectionName,

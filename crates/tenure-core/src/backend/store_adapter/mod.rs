@@ -20,6 +20,7 @@
 //! is due, `tick` calls `advance`, which starts the next operation. `on_result` passes the response
 //! to a handler, which sets the timer again. Requests and hints bring the timer forward.
 
+mod announcements;
 mod candidacies;
 mod entry;
 mod lock_queue;
@@ -43,6 +44,7 @@ use alloc::{
 };
 use core::time::Duration;
 
+use announcements::AnnouncementQueue;
 use entry::{ElectionEntry, Task};
 pub use operations::{AdapterEffect, StoreOperation, StoreResponse};
 use operations::{PendingOperation, unsupported};
@@ -52,7 +54,7 @@ use renewals::RenewalTracker;
 use sessions::{CloseRetry, PendingOpen, Session};
 use timers::Timers;
 
-use super::{AcquireRequest, Announcement, Change, StoreError, StoreEvent};
+use super::{AcquireRequest, Change, StoreError, StoreEvent};
 use crate::{
     ElectionName, Moment, RequestId, SessionId,
     ledger::{Command, Outcome, Refusal},
@@ -79,7 +81,7 @@ pub struct StoreAdapter {
     acquire_queue: VecDeque<ElectionName>,
     reads: ReadQueue,
     policy: Policy,
-    announcements: VecDeque<Announcement>,
+    announcements: AnnouncementQueue,
     /// The elections in which this process waits for a lock, in the order in which it began to.
     lock_waiters: VecDeque<ElectionName>,
     /// The store sends a notification when a lease is released.
@@ -112,7 +114,7 @@ impl StoreAdapter {
             acquire_queue: VecDeque::new(),
             reads: ReadQueue::new(),
             policy: Policy::default(),
-            announcements: VecDeque::new(),
+            announcements: AnnouncementQueue::default(),
             lock_waiters: VecDeque::new(),
             is_notified: false,
             poll_interval: ttl / 2,
@@ -382,7 +384,7 @@ impl StoreAdapter {
             PendingOperation::Discard(acquire) => {
                 self.on_acquire_result(operation_id, &acquire, &result, false, now);
             }
-            PendingOperation::EndCandidacy(acquire) => self.on_end_result(&acquire, &result, now),
+            PendingOperation::EndCandidacy(acquire) => self.on_end_result(acquire, result, now),
             PendingOperation::Read(elections) => self.on_read_result(elections, result, now),
         }
     }

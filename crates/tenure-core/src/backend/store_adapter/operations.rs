@@ -2,7 +2,7 @@
 
 use alloc::{string::String, vec::Vec};
 
-use super::super::{AcquireRequest, Attempt, ElectionState, HeldLease, StoreEvent};
+use super::super::{AcquireRequest, Attempt, ElectionState, HeldLease, Obstacle, StoreEvent};
 use crate::{
     CandidateId, ElectionName, Moment, RequestId, SessionId, ledger::Refusal, timing::Ttl,
 };
@@ -78,8 +78,8 @@ pub enum StoreResponse {
     Done,
     /// The state of the elections, in request order.
     States(Vec<ElectionState>),
-    /// The state of an election whose acquisition was [blocked](Attempt::is_blocked).
-    Blocked(ElectionState),
+    /// The state of an election whose acquisition was [blocked](Attempt::blocked_by).
+    Blocked(ElectionState, Obstacle),
     /// The elections in the renewal that the session does not hold.
     Lapsed(Vec<ElectionName>),
     /// Whether the election was held with the token that was to be released.
@@ -92,15 +92,18 @@ impl StoreResponse {
     pub fn state(&self) -> Option<&ElectionState> {
         match self {
             Self::States(states) => states.first(),
-            Self::Blocked(state) => Some(state),
+            Self::Blocked(state, _) => Some(state),
             Self::Done | Self::Lapsed(_) | Self::Released(_) => None,
         }
     }
 }
 
 impl From<Attempt> for StoreResponse {
-    fn from(Attempt { state, is_blocked }: Attempt) -> Self {
-        if is_blocked { Self::Blocked(state) } else { Self::States([state].into()) }
+    fn from(Attempt { state, blocked_by }: Attempt) -> Self {
+        match blocked_by {
+            Some(obstacle) => Self::Blocked(ElectionState { position: 1, ..state }, obstacle),
+            None => Self::States([state].into()),
+        }
     }
 }
 

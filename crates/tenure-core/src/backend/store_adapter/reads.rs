@@ -4,7 +4,7 @@ use alloc::{collections::VecDeque, vec::Vec};
 use core::num::NonZeroUsize;
 
 use super::{
-    super::{DEFAULT_READ_BATCH, ElectionState, StoreError},
+    super::{DEFAULT_READ_BATCH, StoreError},
     StoreAdapter, StoreOperation, StoreResponse,
     operations::PendingOperation,
 };
@@ -67,18 +67,24 @@ impl StoreAdapter {
     ) {
         self.reads.in_flight -= 1;
         self.start_reads();
-        let mut states = match result {
-            Ok(StoreResponse::States(states)) => states.into_iter().map(Some).collect(),
-            _ => Vec::<Option<ElectionState>>::new(),
+        let (mut states, error) = match result {
+            Ok(StoreResponse::States(states)) => (states.into_iter(), None),
+            other => (Vec::new().into_iter(), other.err()),
         };
-        states.resize(elections.len(), None);
-        for (election, state) in elections.into_iter().zip(states) {
+        for election in elections {
+            let state = states.next();
             debug_assert!(
                 self.entries.get(&election).is_some_and(|entry| entry.is_in_flight),
                 "an entry is kept while its operation is in flight"
             );
             let Some(entry) = self.entries.get_mut(&election) else { continue };
             entry.is_in_flight = false;
+            if let Some(result) = state.as_ref().map(Ok).or(error.as_ref().map(Err))
+                && entry.is_waiting()
+            {
+                let obstacle = entry.waiter.on_read(result);
+                self.emit_obstacle(&election, obstacle);
+            }
             match state {
                 Some(state) => self.on_election_state(&election, state, now),
                 None => self.retry_later(&election, now),

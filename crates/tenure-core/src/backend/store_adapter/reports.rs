@@ -11,8 +11,6 @@ use crate::{Moment, Observation, Revision, SessionId, Token, View};
 #[derive(Debug)]
 pub(super) struct Report {
     pub(super) state: ElectionState,
-    /// The lock is free, but other waiters go first.
-    is_kept_for_others: bool,
     received_at: Moment,
 }
 
@@ -23,7 +21,7 @@ impl Report {
             view: holder.map_or(View::Vacant, |(_, leader)| View::Led(leader.clone())),
             revision: self.state.revision,
             age: now.since(self.received_at),
-            reason: self.is_kept_for_others.then(|| String::from(Observation::KEPT_FOR_OTHERS)),
+            reason: None,
         }
     }
 }
@@ -53,12 +51,7 @@ pub(super) struct ReportTracker {
 
 impl ReportTracker {
     /// Records a state from the store. Returns whether it is news to followers.
-    pub(super) fn record(
-        &mut self,
-        state: ElectionState,
-        is_kept_for_others: bool,
-        now: Moment,
-    ) -> bool {
+    pub(super) fn record(&mut self, state: ElectionState, now: Moment) -> bool {
         // Ignore a response that arrived out of order.
         if self.order != Order::Restored && state.revision < self.min_revision {
             self.order = Order::Behind { since: self.behind_since().unwrap_or(now) };
@@ -70,11 +63,9 @@ impl ReportTracker {
         let changed = take(&mut self.is_outdated)
             || was_unknown
             || self.last.as_ref().is_none_or(|last| {
-                last.state.holder != state.holder
-                    || last.state.revision != state.revision
-                    || last.is_kept_for_others != is_kept_for_others
+                last.state.holder != state.holder || last.state.revision != state.revision
             });
-        self.last = Some(Report { state, is_kept_for_others, received_at: now });
+        self.last = Some(Report { state, received_at: now });
         changed
     }
 

@@ -24,9 +24,19 @@ impl StoreAdapter {
         Self { policy: self.policy.with_controls(), poll_interval, ..self }
     }
 
-    /// Returns the next announcement. Send them in order, before the effects, and without retries.
+    /// Returns the next announcement. Send it before the effects and without retries, and then call
+    /// [`StoreAdapter::on_announced`].
     pub fn poll_announcement(&mut self) -> Option<Announcement> {
-        self.announcements.pop_front()
+        self.announcements.start_next()
+    }
+
+    /// Handles the end of an election's announcement, whether or not it has succeeded.
+    pub fn on_announced(&mut self, election: &ElectionName, now: Moment) {
+        self.announcements.on_done(election);
+        let deferred = self.entries.get_mut(election).and_then(|entry| entry.deferred_end.take());
+        if let Some((acquire, response)) = deferred {
+            self.on_end_result(acquire, Ok(response), now);
+        }
     }
 
     /// Whether a renewal without tenures can be skipped, because the next poll stands in for it. That poll is
@@ -50,10 +60,10 @@ impl StoreAdapter {
     pub(super) fn poll_delay(&self, election: &ElectionName, now: Moment) -> Duration {
         let interval = self.poll_interval;
         match self.entries.get(election) {
-            Some(ElectionEntry { waiter, .. })
-                if waiter.is_listed() && self.has_place(election) =>
-            {
-                waiter.poll_delay(now).min(interval)
+            Some(entry) if entry.waiter.is_listed() && self.has_place(election) => {
+                // Only a holder notifies. Nobody does when a waiter leaves, for which a free lock was kept.
+                let expects_notification = self.is_notified && entry.is_held_by_other_process();
+                entry.waiter.poll_delay(expects_notification, now).min(interval)
             }
             // Polls are aligned to a quarter of their interval, so that they are due together.
             Some(entry) if self.polls_together(entry) => {
@@ -84,11 +94,11 @@ impl StoreAdapter {
     /// Lists this process as a standby while it waits, and removes it once it leads or leaves.
     pub(super) fn update_announcement(&mut self, election: &ElectionName, now: Moment) {
         let Some(entry) = self.entries.get_mut(election) else { return };
-        let is_waiting = self.policy.has_standbys
-            && entry.candidacy.held_tenure.is_none()
-            && entry.candidacy.pending_end.is_none();
+        let is_waiting = self.policy.has_standbys && entry.is_waiting();
         let waiting = entry.candidacy.acquire.clone().filter(|_| is_waiting);
-        self.announcements.extend(entry.waiter.withdraw_unless(waiting.as_ref()));
+        if let Some(withdrawal) = entry.waiter.withdraw_unless(waiting.as_ref()) {
+            self.announcements.push(withdrawal);
+        }
         let Some(request) = waiting else {
             return self.set_position(election, Position::Outside, now);
         };
@@ -97,7 +107,8 @@ impl StoreAdapter {
         } else {
             AnnouncementKind::Standby(Announcement::USUAL_LIFETIME + self.poll_interval * 2)
         };
-        let announcement = self.entry(election).waiter.announce(request, kind, now);
-        self.announcements.extend(announcement);
+        if let Some(listing) = self.entry(election).waiter.announce(request, kind, now) {
+            self.announcements.push(listing);
+        }
     }
 }

@@ -28,6 +28,16 @@ fn find_operation(effects: &[AdapterEffect], predicate: fn(&StoreOperation) -> b
     steps.next().expect("the operation was started")
 }
 
+/// Sends all announcements, and answers each at once.
+fn announce_all(adapter: &mut StoreAdapter, now: Moment) -> Vec<crate::backend::Announcement> {
+    let announcements = core::iter::from_fn(|| {
+        let announcement = adapter.poll_announcement()?;
+        adapter.on_announced(&announcement.request.election, now);
+        Some(announcement)
+    });
+    announcements.collect()
+}
+
 /// Regression (`cargo xtask sim --store lost-answers --seed 152`): a duplicated acquisition took
 /// effect again after the release. The store then named this session as the holder, the contender
 /// treated that as a grant, and no renewal included the tenure.

@@ -1,9 +1,16 @@
 //! A candidate that waits for one election: its entry in the store's list of standbys, its position in the
-//! queue for a lock, and when it polls.
+//! queue for a lock, when it polls, and what keeps it out.
 
+use alloc::string::ToString;
 use core::time::Duration;
 
-use super::super::{AcquireRequest, Announcement, AnnouncementKind, Queueing};
+use super::{
+    super::{
+        AcquireRequest, Announcement, AnnouncementKind, ElectionState, Obstacle, Queueing,
+        StoreError,
+    },
+    StoreResponse,
+};
 use crate::Moment;
 
 /// A third of a place's lifetime, so that the place survives one lost renewal. This is also the longest time
@@ -55,6 +62,7 @@ pub(super) struct Waiter {
     /// When the wait began, or the lock last changed hands.
     changed_at: Moment,
     listing: Option<Listing>,
+    obstacle: Obstacle,
 }
 
 impl Waiter {
@@ -75,7 +83,7 @@ impl Waiter {
         }
     }
 
-    pub(super) fn is_queued(&self) -> bool {
+    fn is_queued(&self) -> bool {
         self.position != Position::Outside
     }
 
@@ -95,10 +103,13 @@ impl Waiter {
     ///
     /// Frequent polls load the store, and rare ones leave a released lock unused. So the delay follows the
     /// length of a turn: if the lock has been held for 400 ms, the first waiter polls after 100 ms, and the
-    /// third after 300 ms.
-    pub(super) fn poll_delay(&self, now: Moment) -> Duration {
+    /// third after 300 ms. One that expects a notification polls only to renew its place.
+    pub(super) fn poll_delay(&self, expects_notification: bool, now: Moment) -> Duration {
         let place = self.listing.as_ref().filter(|listing| listing.is_place);
         let renews_in = place.map_or(Duration::ZERO, |place| place.renew_at.since(now));
+        if expects_notification {
+            return renews_in;
+        }
         let turn = (now.since(self.changed_at) / 4).max(MIN_TURN);
         turn.saturating_mul(self.position.ahead() + 1).min(renews_in)
     }
@@ -106,6 +117,59 @@ impl Waiter {
     /// All waiters are notified of a release at once, but only the first has to act at once.
     pub(super) fn delay_after_hint(&self) -> Duration {
         MIN_TURN.saturating_mul(self.position.ahead())
+    }
+
+    pub(super) fn on_campaign(&mut self) {
+        self.obstacle = Obstacle::NoResponse;
+    }
+
+    /// After a handover, the candidate lets others go first without asking the store.
+    pub(super) fn on_deferred(&mut self) -> Option<Obstacle> {
+        self.set_obstacle(Obstacle::Vacant)
+    }
+
+    /// Returns the obstacle if this result of an acquisition changes it. The position must be up to date.
+    pub(super) fn on_not_acquired(
+        &mut self,
+        result: &Result<StoreResponse, StoreError>,
+    ) -> Option<Obstacle> {
+        self.set_obstacle(match result {
+            Err(error) => Self::obstacle_of(error),
+            Ok(response) if response.state()?.holder.is_some() => Obstacle::Held,
+            Ok(StoreResponse::Blocked(_, obstacle)) => obstacle.clone(),
+            Ok(_) if self.is_queued() => Obstacle::KeptForOthers,
+            Ok(_) => Obstacle::Vacant,
+        })
+    }
+
+    /// Returns the obstacle if this result of a read changes it.
+    ///
+    /// A busy lock is free for a moment between any two holders, and a read does not show why a lock stays
+    /// free. Nor does it show whether the store would write. So only an acquisition decides those.
+    pub(super) fn on_read(
+        &mut self,
+        result: Result<&ElectionState, &StoreError>,
+    ) -> Option<Obstacle> {
+        match result {
+            _ if matches!(self.obstacle, Obstacle::NoResponse | Obstacle::Refused(_)) => None,
+            Err(error) => self.set_obstacle(Self::obstacle_of(error)),
+            Ok(state) if state.holder.is_some() => self.set_obstacle(Obstacle::Held),
+            Ok(state) if self.is_queued() && state.position > 1 => {
+                self.set_obstacle(Obstacle::KeptForOthers)
+            }
+            Ok(_) => None,
+        }
+    }
+
+    fn obstacle_of(error: &StoreError) -> Obstacle {
+        match error {
+            StoreError::Refused { why } => Obstacle::Refused(why.clone()),
+            error => Obstacle::Outage(error.to_string()),
+        }
+    }
+
+    fn set_obstacle(&mut self, obstacle: Obstacle) -> Option<Obstacle> {
+        (core::mem::replace(&mut self.obstacle, obstacle.clone()) != obstacle).then_some(obstacle)
     }
 
     pub(super) fn is_listed(&self) -> bool {
@@ -134,6 +198,10 @@ impl Waiter {
         let renew_at = now + if is_place { PLACE_RENEW_INTERVAL } else { STANDBY_RENEW_INTERVAL };
         self.listing = Some(Listing { request: request.clone(), is_place, renew_at });
         Some(Announcement { request, kind })
+    }
+
+    pub(super) fn withdraw_place(&mut self) -> Option<Announcement> {
+        self.is_listed_with_place().then(|| self.withdraw_unless(None)).flatten()
     }
 
     /// Removes the entry from the list, unless it is that of the candidate which still waits.

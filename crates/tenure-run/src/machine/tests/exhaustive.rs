@@ -104,7 +104,12 @@ fn job_with_slots_and_attempts() {
 #[test]
 #[ignore = "slow"]
 fn lock() {
-    let config = Config { wait_timeout: Some(TICK), sighup_ends_wait: true, ..base_config() };
+    let config = Config {
+        wait_timeout: Some(TICK),
+        answer_margin: TICK,
+        sighup_ends_wait: true,
+        ..base_config()
+    };
     check("lock", config, false);
 }
 

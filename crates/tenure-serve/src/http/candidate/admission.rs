@@ -37,18 +37,18 @@ use tenure_core::{
 use tenure_quorum::transport::descriptors::{Reservation, has_room_for};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, timeout_at},
+    time::{Instant, sleep_until},
 };
 
 use self::start_limit::{MAX_STARTING, StartLimit};
 use super::{
     error::CandidateError,
+    give_up::{StoreProbe, confirm, obstacle_of_others},
     id_queue::IdQueue,
     keyed_queue::{KeyedQueue, Turn},
     registration::Registration,
     registry::{IdGuard, Registry},
     request::CandidateRequest,
-    store_probe::{StoreProbe, ensure_store_responds},
     terms::Terms,
     timing::TimeBudget,
 };
@@ -212,49 +212,32 @@ impl Admission {
         budget: TimeBudget,
         store: &impl StoreProbe,
     ) -> Result<(IdGuard, Option<Turn<ElectionName>>), CandidateError> {
-        let wait_end = Instant::now() + budget.wait;
         let id = self.id_queue.take_id(request, budget, store).await?;
 
-        let mut turn = None;
-        if let Some(queue) = self
-            .election_queue
-            .as_ref()
-            .filter(|_| request.is_single_attempt() && budget.may_wait())
-        {
-            turn = wait_for_turn(queue, &id.registration, terms, wait_end).await;
-            if turn.is_none() {
-                self.registry.ensure_open()?;
-                ensure_store_responds(store, &request.key.election, budget).await?;
-                return Err(CandidateError::NotElected(request.key.clone()));
-            }
-        }
-
-        Ok((id, turn))
+        let is_waiter = request.is_single_attempt() && budget.may_wait;
+        let Some(queue) = self.election_queue.as_ref().filter(|_| is_waiter) else {
+            return Ok((id, None));
+        };
+        let key = &request.key;
+        let wait_ended = async {
+            sleep_until(budget.wait_end).await;
+            obstacle_of_others(&self.registry, key, budget).await
+        };
+        let obstacle = tokio::select! {
+            biased;
+            turn = queue.wait(&key.election) => return Ok((id, Some(turn))),
+            () = id.registration.wait_for_stop(terms.process.as_ref()) => return Err(self.registry.stop_error(key)),
+            obstacle = wait_ended => obstacle?,
+        };
+        Err(CandidateError::NotElected(
+            key.clone(),
+            confirm(obstacle, store, &key.election, budget).await?,
+        ))
     }
 
     /// Each leader calls this once per renewal interval: see [`StartLimit::on_leader_tick`].
     pub(super) fn on_leader_tick(&self, ttl: Ttl, remaining: Duration, lag: Duration) {
         self.start_limit.on_leader_tick(ttl, remaining, lag, self.registry.count());
-    }
-}
-
-/// Step 5. Returns `None` if the wait runs out, or the client gives up or dies, or the port shuts down.
-async fn wait_for_turn(
-    queue: &KeyedQueue<ElectionName>,
-    registration: &Registration,
-    terms: &Terms,
-    wait_end: Instant,
-) -> Option<Turn<ElectionName>> {
-    let mut turn = pin!(timeout_at(wait_end, queue.wait(&registration.key.election)));
-    if let Some(turn) = turn.as_mut().now_or_never() {
-        return turn.ok();
-    }
-    // Others are ahead of this candidate, so a request with the same id can be told that the lock is busy.
-    registration.update(|status| status.flags.is_elected_or_queued = true);
-    tokio::select! {
-        biased;
-        turn = turn => turn.ok(),
-        () = registration.wait_for_stop(terms.process.as_ref()) => None,
     }
 }
 

@@ -1,8 +1,11 @@
 //! Why a candidate's request fails, and how each failure is shown to the client.
 
-use tenure_core::{Token, Value, backend::Slot, ledger::Refusal};
+use tenure_core::{
+    Token, Value,
+    backend::{Obstacle, Slot},
+};
 
-use super::request::CandidateKey;
+use super::request::{CandidateKey, CandidateRequest};
 use crate::http::wire::{DUPLICATE_ADVICE, ErrorCode, Problem};
 
 #[derive(Debug)]
@@ -13,13 +16,13 @@ pub(crate) enum CandidateError {
     /// No start permit became free in time.
     Overloaded,
     ShuttingDown,
-    /// Another connection to this port has that id.
-    IdInUse(CandidateKey),
+    /// Another connection to this port has that id. A lock or job also learns what keeps that one waiting.
+    IdInUse(CandidateKey, Option<Obstacle>),
     StoreTimedOut,
-    /// The store has not responded in time, for this reason.
-    Outage(String),
+    /// The store does not respond, or refuses to write.
+    Unavailable(Obstacle),
     /// The store responds, and the election is not free.
-    NotElected(CandidateKey),
+    NotElected(CandidateKey, Obstacle),
     /// The slot, or a later one, is taken already.
     SlotTaken(Value, Box<Slot>),
     /// The slot is later than the one that is taken, but sorts before it, as `v10` does before `v9`.
@@ -37,13 +40,20 @@ pub(crate) enum CandidateError {
 }
 
 impl CandidateError {
-    /// Whether the id is in use, at this port or in the store.
-    pub(super) fn is_duplicate(&self) -> bool {
-        match self {
-            Self::Campaign(error) => {
-                matches!(**error, tenure::Error::Refused(Refusal::DuplicateCandidate { .. }))
-            }
-            other => matches!(other, Self::IdInUse(_)),
+    /// This timeout, unless the obstacle names its cause.
+    pub(super) fn or_obstacle(self, obstacle: Obstacle) -> Self {
+        match obstacle {
+            Obstacle::Refused(_) | Obstacle::Outage(_) => Self::Unavailable(obstacle),
+            _ => self,
+        }
+    }
+
+    /// The error for a lock or job whose id another connection to this port has.
+    pub(super) fn id_in_use(request: &CandidateRequest, obstacle: Obstacle) -> Self {
+        if request.skips_if_id_is_in_use() {
+            Self::NotElected(request.key.clone(), obstacle)
+        } else {
+            Self::IdInUse(request.key.clone(), Some(obstacle))
         }
     }
 }
@@ -81,22 +91,23 @@ impl From<CandidateError> for Problem {
                 "this port is stopping",
                 "retry when it has restarted, or at another port",
             ),
-            CandidateError::IdInUse(CandidateKey { election, id }) => Problem::new(
+            CandidateError::IdInUse(CandidateKey { election, id }, obstacle) => Problem::new(
                 ErrorCode::Duplicate,
                 format!("{id} is already a candidate of {election}"),
-                "another connection to this port has that id, or had it and its lease has not expired",
+                match obstacle {
+                    Some(obstacle) => format!("another connection to this port has that id, and {obstacle}"),
+                    None => "another connection to this port has that id, or had it and its lease has not expired".into(),
+                },
                 DUPLICATE_ADVICE,
             ),
             CandidateError::StoreTimedOut => {
                 Self::no_quorum("the store did not respond to this port in time")
             }
-            CandidateError::Outage(reason) => {
-                Self::no_quorum(format!("the store did not respond to this port in time: {reason}"))
-            }
-            CandidateError::NotElected(CandidateKey { election, id }) => Problem::new(
+            CandidateError::Unavailable(obstacle) => unavailable(&obstacle),
+            CandidateError::NotElected(CandidateKey { election, id }, obstacle) => Problem::new(
                 ErrorCode::NotElected,
                 format!("{id} is not the leader of {election}"),
-                "another candidate leads, or no candidate may lead at the moment",
+                obstacle,
                 "skip the work, or try again later",
             ),
             CandidateError::SlotTaken(slot, taken) => Self {
@@ -146,4 +157,17 @@ impl From<CandidateError> for Problem {
             CandidateError::Other(problem) => problem,
         }
     }
+}
+
+fn unavailable(obstacle: &Obstacle) -> Problem {
+    let hint = match obstacle {
+        Obstacle::NoResponse => "allow a longer wait; if that does not help, run tenure doctor",
+        Obstacle::Refused(_) => "fix that in the store, and try again",
+        _ => {
+            return Problem::no_quorum(format!(
+                "the store did not respond to this port in time: {obstacle}"
+            ));
+        }
+    };
+    Problem::new(ErrorCode::NoQuorum, "not elected in time", obstacle, hint)
 }

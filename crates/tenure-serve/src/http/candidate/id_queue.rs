@@ -3,18 +3,21 @@
 //! The threads of a program often share one id, and all want the same lock. So a request that may wait queues
 //! for its id, and they get it in their order of arrival.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use tokio::{sync::Semaphore, time::timeout};
+use tenure::Obstacle;
+use tokio::{
+    sync::Semaphore,
+    time::{timeout, timeout_at},
+};
 
 use super::{
     error::CandidateError,
+    give_up::{StoreProbe, confirm, obstacle_of_others},
     keyed_queue::{KeyedQueue, Turn},
-    registration::Status,
     registry::{IdGuard, Registry},
     request::{CandidateKey, CandidateRequest},
-    store_probe::{StoreProbe, ensure_store_responds},
-    timing::{TimeBudget, with_store_deadline},
+    timing::TimeBudget,
 };
 
 #[derive(Debug)]
@@ -46,10 +49,13 @@ impl IdQueue {
         // still tries to register.
         let _turn = self.wait_for_turn(key, budget).await;
         loop {
-            match self.registry.register(key, request.ticket()).await {
-                Err(CandidateError::IdInUse(_)) if request.is_single_attempt() => {
-                    if self.is_lock_busy(key, budget, store).await? {
-                        return Err(CandidateError::IdInUse(key.clone()));
+            // In an outage, a holder can take seconds to leave.
+            let registered =
+                timeout(budget.cap(Duration::MAX), self.registry.register(key, request.ticket()));
+            match registered.await.map_err(|_| CandidateError::Unavailable(Obstacle::NoResponse))? {
+                Err(CandidateError::IdInUse(..)) if request.is_single_attempt() => {
+                    if let Some(obstacle) = self.find_obstacle(key, budget, store).await? {
+                        return Err(CandidateError::id_in_use(request, obstacle));
                     }
                 }
                 result => return result,
@@ -64,7 +70,7 @@ impl IdQueue {
         key: &CandidateKey,
         budget: TimeBudget,
     ) -> Option<Turn<CandidateKey>> {
-        if !budget.may_wait() {
+        if !budget.may_wait {
             return None;
         }
         let _place = self.waiting_room.try_acquire().ok()?;
@@ -73,31 +79,26 @@ impl IdQueue {
             self.registry.wait_until_free(key).await;
             turn
         };
-        timeout(budget.wait, id_is_free).await.ok()
+        timeout_at(budget.wait_end, id_is_free).await.ok()
     }
 
     /// A lock or job skips its work if its id is in use. But the holder of the id may itself be stuck in an
-    /// outage, so this waits for proof that the lock is busy. Returns false if the holder leaves without one.
-    async fn is_lock_busy(
+    /// outage, so this waits for proof that the lock is busy. Returns `None` if the holder leaves without one.
+    async fn find_obstacle(
         &self,
         key: &CandidateKey,
         budget: TimeBudget,
         store: &impl StoreProbe,
-    ) -> Result<bool, CandidateError> {
-        let Ok(holder) = self.registry.find(key) else { return Ok(false) };
-        let started = holder.wait_until(|flags| flags.is_elected_or_queued || flags.has_left);
-        with_store_deadline(budget.final_deadline(), started).await?;
-        if !holder.flags().is_elected_or_queued {
-            return Ok(false);
+    ) -> Result<Option<Obstacle>, CandidateError> {
+        let Ok(holder) = self.registry.find(key) else { return Ok(None) };
+        if holder.status().holds_valid_lease() {
+            return Ok(Some(Obstacle::Held));
         }
-        // A place in a queue may date from before an outage, so only a valid lease needs no further proof.
-        if !holds_valid_lease(&holder.status()) {
-            ensure_store_responds(store, &key.election, budget).await?;
-        }
-        Ok(true)
+        let obstacle = tokio::select! {
+            biased;
+            () = holder.wait_until_left() => return Ok(None),
+            obstacle = obstacle_of_others(&self.registry, key, budget) => obstacle?,
+        };
+        confirm(obstacle, store, &key.election, budget).await.map(Some)
     }
-}
-
-fn holds_valid_lease(status: &Status) -> bool {
-    !status.flags.is_released && status.lead().is_some_and(|lead| lead.check().is_ok())
 }

@@ -7,7 +7,10 @@
 use std::ops::Deref;
 
 use parking_lot::Mutex;
-use tenure::{Lead, internal::Ticket};
+use tenure::{
+    Lead, Obstacle,
+    internal::{ObstacleWatch, Ticket},
+};
 use tenure_core::{Moment, Token};
 use tokio::sync::Notify;
 
@@ -41,8 +44,6 @@ pub(super) enum Phase {
 /// The events for which the candidate or another request may wait. Each flag is set once, and never cleared.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Flags {
-    /// It has been elected, or has had to queue behind another candidate. Both show that the election is busy.
-    pub(super) is_elected_or_queued: bool,
     /// The client has released, or a shutdown has done that for a waiting one.
     pub(super) is_released: bool,
     /// The client itself has released. A shutdown may take a dead leader for a waiting one, because it runs on
@@ -73,6 +74,8 @@ pub(super) struct Status {
     pub(super) crashed_at: Moment,
     /// The latest deadline that the client was promised.
     pub(super) promised_until: Moment,
+    /// Set once its campaign has started.
+    pub(super) obstacle: Option<ObstacleWatch>,
     pub(super) wants_ticket: bool,
     /// The ticket for the current tenure, if the client came with one or a check has issued one.
     pub(super) ticket: Option<Ticket>,
@@ -92,6 +95,20 @@ impl Status {
         match &self.phase {
             Phase::Leading(lead) if !self.flags.is_released => Some(lead),
             _ => None,
+        }
+    }
+
+    pub(super) fn holds_valid_lease(&self) -> bool {
+        !self.flags.is_released && self.lead().is_some_and(|lead| lead.check().is_ok())
+    }
+
+    /// What this candidate shows of the election to one behind it.
+    pub(super) fn obstacle_for_others(&self) -> Obstacle {
+        match self.obstacle.as_ref().map(ObstacleWatch::current).unwrap_or_default() {
+            _ if self.holds_valid_lease() => Obstacle::Held,
+            // A grant has cleared its obstacle.
+            Obstacle::NoResponse if !matches!(self.phase, Phase::Starting) => Obstacle::Held,
+            obstacle => obstacle,
         }
     }
 

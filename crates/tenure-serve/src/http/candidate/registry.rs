@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tenure::internal::Ticket;
+use tenure::{Obstacle, internal::Ticket};
 use tenure_core::ElectionName;
 use tokio::{
     sync::watch,
@@ -75,7 +75,7 @@ impl Registry {
             };
             let limit = if is_holder_leaving { LEAVING_HOLDER_WAIT } else { ACTIVE_HOLDER_WAIT };
             if started_at.elapsed() >= limit {
-                return Err(CandidateError::IdInUse(key.clone()));
+                return Err(CandidateError::IdInUse(key.clone(), None));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -90,6 +90,23 @@ impl Registry {
                 _ = is_closed.wait_for(|is_closed| *is_closed) => return,
             }
         }
+    }
+
+    /// What the store has last answered to this port's candidates for the election of this one.
+    pub(super) fn obstacle(&self, key: &CandidateKey) -> Obstacle {
+        let registrations = self.registrations.lock();
+        let is_rival = |(other, _): &(&CandidateKey, _)| other.election == key.election;
+        let before = registrations.range(..key).rev().take_while(is_rival);
+        let candidates = registrations.range(key..).take_while(is_rival).chain(before);
+        let mut obstacles = candidates.map(|(_, it)| it.status().obstacle_for_others());
+        obstacles.find(|it| *it != Obstacle::NoResponse).unwrap_or_default()
+    }
+
+    /// The error for a lock or job that is stopped while it waits: by a shutdown, or because its client has
+    /// given up or died.
+    pub(super) fn stop_error(&self, key: &CandidateKey) -> CandidateError {
+        let not_elected = || CandidateError::NotElected(key.clone(), Obstacle::Held);
+        self.ensure_open().err().unwrap_or_else(not_elected)
     }
 
     /// Refuses all further candidates.
@@ -133,7 +150,7 @@ mod tests {
         let (registry, key) =
             (Arc::<Registry>::default(), CandidateKey::parse("jobs", "a").unwrap());
         let previous = registry.register(&key, None).await.unwrap();
-        assert!(registry.register(&key, None).await.unwrap_err().is_duplicate());
+        assert!(matches!(registry.register(&key, None).await, Err(CandidateError::IdInUse(..))));
         previous.registration.release(None, None).unwrap();
         let leaves = async {
             sleep(Duration::from_secs(1)).await;

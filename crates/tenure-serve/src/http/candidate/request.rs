@@ -194,6 +194,12 @@ impl CandidateRequest {
     pub(super) fn fails_over(&self) -> bool {
         self.timeout.is_some()
     }
+
+    /// A lock or job that does not wait finds its id in use because another thread of its client holds the
+    /// lock. But with other ports to try, that may be the client's own earlier request, which does no work.
+    pub(super) fn skips_if_id_is_in_use(&self) -> bool {
+        self.wait() == Some(Duration::ZERO) && !self.fails_over()
+    }
 }
 
 fn parse_purpose(

@@ -49,7 +49,7 @@ pub(super) async fn take(
 ) -> Result<(), CandidateError> {
     wait_for_time_to_start(leadership.ttl(), || leadership.remaining()).await?;
     if !enter_taking_slot(candidate.registration()) {
-        return Err(CandidateError::NotElected(candidate.request.key.clone()));
+        return Err(candidate.shared.registry.stop_error(&candidate.request.key));
     }
     if let Some(earliest) = &slot.earliest
         && let Err(obstacle) = try_take(leadership, earliest).await?

@@ -4,23 +4,22 @@ use std::{sync::Arc, time::Duration};
 
 use hyper::Response;
 use tenure::{
-    Campaign, Leadership,
+    Campaign, Leadership, Obstacle, Refusal,
     internal::{CandidateExt, ElectorExt, Ticket},
 };
 use tenure_core::backend::Queueing;
 use tenure_quorum::clock;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
     attempt,
     error::CandidateError,
-    reclassify::{Circumstances, reclassify},
     registration::Phase,
     request::{CandidateRequest, Purpose},
     state::{Candidate, Candidates},
     task::{self, Started},
     terms::Terms,
-    timing::{POLL_INTERVAL, TimeBudget, with_store_deadline},
+    timing::{POLL_INTERVAL, TimeBudget},
 };
 use crate::http::{
     access::{Caller, ConnectionAccess},
@@ -72,20 +71,11 @@ async fn start(
 ) -> Result<Started, CandidateError> {
     let (mut candidate, budget) = admit_and_connect(shared, request, caller, budget).await?;
     let campaign = start_campaign(&candidate, budget)?;
-    let has_pending_withdrawal =
-        candidate.shared.pending_withdrawals.contains(&candidate.request.key.election);
+    let obstacle = candidate.elector.watch_obstacle(campaign.election().clone());
+    candidate.registration().update(|status| status.obstacle = Some(obstacle));
 
-    let started = wait_until_started(&mut candidate, campaign, budget).await;
+    let (campaign, leadership) = wait_until_started(&mut candidate, campaign, budget).await?;
     candidate.admission_guard.release_start_permit();
-    let (campaign, leadership) = started.map_err(|error| {
-        let circumstances = Circumstances {
-            is_shutting_down: candidate.shared.registry.ensure_open().is_err(),
-            may_have_taken_slot: candidate.registration().status().is_taking_slot(),
-            has_pending_withdrawal,
-        };
-        reclassify(error, &candidate.request, circumstances)
-    })?;
-
     candidate.registration().update(|status| {
         status.phase = leadership.as_ref().map_or(Phase::Waiting, |it| Phase::Leading(it.lead()));
         status.wants_ticket = candidate.request.checks.is_some_and(|checks| checks.wants_ticket);
@@ -105,14 +95,15 @@ async fn admit_and_connect(
     budget: TimeBudget,
 ) -> Result<(Candidate, TimeBudget), CandidateError> {
     let store = &shared.store;
-    let terms = Terms::resolve(&request, caller, &store.reader, budget.store_deadline);
-    let admitted = shared.admission.admit(&request, budget, terms, &store.reader).await;
+    let terms = Terms::resolve(&request, caller, &store.reader, budget);
     let (mut admission_guard, terms, budget) =
-        admitted.map_err(|error| reclassify(error, &request, Circumstances::default()))?;
+        shared.admission.admit(&request, budget, terms, &store.reader).await?;
 
     let elector = store.elector(&request.key.election, terms.ttl, request.ticket());
-    let (elector, claim) = with_store_deadline(budget.store_deadline, elector).await??;
+    let (elector, claim) = budget.for_store(elector).await??;
     admission_guard.on_connected();
+    let may_meet_abandoned_request = request.wait() == Some(Duration::ZERO)
+        && shared.pending_withdrawals.contains(&request.key.election);
     let candidate = Candidate {
         elector,
         _claim: claim,
@@ -121,6 +112,7 @@ async fn admit_and_connect(
         terms,
         shared,
         checked_stream: None,
+        may_meet_abandoned_request,
     };
     Ok((candidate, budget))
 }
@@ -130,7 +122,7 @@ fn start_campaign(
     budget: TimeBudget,
 ) -> Result<Campaign, tenure::Error> {
     let queueing = match request.purpose {
-        Purpose::Lock { .. } if budget.may_wait() => Queueing::Join,
+        Purpose::Lock { .. } if budget.may_wait => Queueing::Join,
         Purpose::Lock { .. } => Queueing::Yield,
         Purpose::Campaign { is_lock: true, .. } => Queueing::Join,
         Purpose::Campaign { .. } | Purpose::Job { .. } => Queueing::Ignore,
@@ -151,19 +143,18 @@ async fn wait_until_started(
     mut campaign: Campaign,
     budget: TimeBudget,
 ) -> Result<(Campaign, Option<Leadership>), CandidateError> {
-    let wait_end = Instant::now() + budget.wait;
-    let Ok(response) = timeout_at(budget.store_deadline, first_response(&mut campaign)).await
-    else {
-        // A slow store may still grant the election, and nobody would use that tenure. So a new campaign is
-        // withdrawn. A resumed tenure is abandoned instead, because its work is running.
-        if candidate.request.ticket().is_none() {
-            candidate.shared.pending_withdrawals.spawn(campaign, candidate.elector.clone());
+    let leadership = match budget.for_store(first_response(&mut campaign)).await {
+        Ok(response) => response.map_err(|error| refusal(candidate, error))?,
+        Err(timed_out) => {
+            let error = timed_out.or_obstacle(candidate.obstacle());
+            // A slow store may still grant the election, and nobody would use that tenure. So a new campaign is
+            // withdrawn. A resumed tenure is abandoned instead, because its work is running.
+            if candidate.request.ticket().is_none() {
+                candidate.shared.pending_withdrawals.spawn(campaign, candidate.elector.clone());
+            }
+            return Err(error);
         }
-        let outage = candidate.elector.outage();
-        return Err(outage.map_or(CandidateError::StoreTimedOut, CandidateError::Outage));
     };
-    let leadership = response?;
-    candidate.registration().update(|status| status.flags.is_elected_or_queued = true);
 
     match candidate.request.purpose {
         Purpose::Campaign { ticket, .. } => {
@@ -175,13 +166,25 @@ async fn wait_until_started(
         Purpose::Lock { .. } | Purpose::Job { .. } => {
             // This candidate now only waits for another holder, which costs the store little. One that has won,
             // or will not wait, still takes its slot or withdraws, and keeps its start permit until then.
-            if leadership.is_none() && budget.may_wait() {
+            if leadership.is_none() && budget.may_wait {
                 candidate.admission_guard.release_start_permit();
             }
             let (campaign, leadership) =
-                attempt::finish(candidate, campaign, leadership, wait_end, budget).await?;
+                attempt::finish(candidate, campaign, leadership, budget).await?;
             Ok((campaign, Some(leadership)))
         }
+    }
+}
+
+/// The error for a campaign that the store has refused.
+fn refusal(candidate: &Candidate, error: tenure::Error) -> CandidateError {
+    let is_duplicate = matches!(error, tenure::Error::Refused(Refusal::DuplicateCandidate { .. }));
+    if is_duplicate && candidate.may_meet_abandoned_request {
+        CandidateError::StoreTimedOut
+    } else if is_duplicate && candidate.request.skips_if_id_is_in_use() {
+        CandidateError::NotElected(candidate.request.key.clone(), Obstacle::Held)
+    } else {
+        error.into()
     }
 }
 
@@ -203,7 +206,7 @@ async fn verify_ticket(
     budget: TimeBudget,
 ) -> Result<(), CandidateError> {
     let observation = candidate.elector.leader(candidate.request.key.election.as_str());
-    let observation = with_store_deadline(budget.store_deadline, observation).await?.ok();
+    let observation = budget.for_store(observation).await?.ok();
     let leader = observation.as_ref().and_then(|observation| observation.view.leader());
     let problem = match leader.filter(|leader| leader.token == ticket.token) {
         Some(leader) if leader.ttl == ticket.ttl => return Ok(()),

@@ -6,7 +6,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tenure::{Campaign, ElectionName, Elector};
+use tenure::{Campaign, ElectionName, Elector, Obstacle, internal::ElectorExt};
 
 use super::{
     admission::{Admission, AdmissionGuard, Limits},
@@ -83,11 +83,19 @@ pub(super) struct Candidate {
     pub(super) shared: Arc<Candidates>,
     /// Set once its response has started, if it must send checks.
     pub(super) checked_stream: Option<CheckedStream>,
+    /// It does not wait, and an earlier request for its election was still being withdrawn when it began. The
+    /// holder may be that request, which does no work, so this client must not be told to skip its own.
+    pub(super) may_meet_abandoned_request: bool,
 }
 
 impl Candidate {
     pub(super) fn registration(&self) -> &Registration {
         self.admission_guard.registration()
+    }
+
+    /// What keeps it from leading.
+    pub(super) fn obstacle(&self) -> Obstacle {
+        self.elector.watch_obstacle(self.request.key.election.clone()).current()
     }
 
     /// Returns when the work has certainly stopped: the client has released, or its process has died.

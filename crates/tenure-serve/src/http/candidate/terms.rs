@@ -4,12 +4,11 @@
 use std::time::Duration;
 
 use tenure_core::timing::Ttl;
-use tokio::time::Instant;
 
 use super::{
     error::CandidateError,
     request::{CandidateRequest, ProcessWatch},
-    timing::with_store_deadline,
+    timing::TimeBudget,
 };
 use crate::{
     http::{
@@ -39,11 +38,11 @@ impl Terms {
         request: &CandidateRequest,
         caller: Caller,
         reader: &StoreReader,
-        store_deadline: Instant,
+        budget: TimeBudget,
     ) -> Result<Self, CandidateError> {
         let ttl = match request.ticket() {
             Some(ticket) => ticket.ttl,
-            None => with_store_deadline(store_deadline, choose_ttl(reader, request.ttl)).await??,
+            None => budget.for_store(choose_ttl(reader, request.ttl)).await??,
         };
         let find = |claim| Process::from_connection(caller.peer, caller.local, claim);
         let process = match &request.process_watch {

@@ -131,6 +131,15 @@ impl StoreReader {
         }
     }
 
+    /// Whether a pause keeps the election vacant. False also if the store does not say.
+    pub(crate) async fn is_paused(&self, election: &ElectionName) -> bool {
+        match self.client() {
+            Ok(StoreClient::Quorum(client)) => client.is_paused(election).await,
+            Ok(StoreClient::External(elector, _)) => elector.is_paused(election).await,
+            Err(_) => false,
+        }
+    }
+
     /// One election of an external store, with the state of its work and a verdict on its health.
     pub(crate) async fn assess(
         &self,

@@ -6,7 +6,7 @@ use tenure_core::{
     CandidateId, ElectionName,
     backend::{
         AcquireRequest, Announcement, AnnouncementKind, Controls, HeldLease, MAX_QUEUE_LEN,
-        MAX_STANDBYS,
+        MAX_STANDBYS, Obstacle,
     },
     timing::Ttl,
 };
@@ -58,7 +58,7 @@ impl Queue {
         let attempt =
             self.controls().acquire_in_turn(self.own.request.clone()).await.expect("a response");
         self.own.withdraw().await;
-        assert!(!attempt.is_blocked);
+        assert_eq!(attempt.blocked_by, None);
         attempt.state.holder.map(drop).ok_or(attempt.state.position)
     }
 
@@ -116,7 +116,10 @@ async fn check_exceptions(queue: &Queue) {
 
     queue.controls().set_paused(queue.election(), true).await.expect("a response");
     let attempt = queue.controls().acquire_in_turn(queue.own.request.clone()).await;
-    assert!(attempt.is_ok_and(|it| it.is_blocked && it.state.holder.is_none()));
+    assert!(
+        attempt
+            .is_ok_and(|it| it.blocked_by == Some(Obstacle::Paused) && it.state.holder.is_none())
+    );
     queue.controls().set_paused(queue.election(), false).await.expect("a response");
     queue.announce(2, LEFT).await;
 }
@@ -179,5 +182,5 @@ async fn waiter_in_its_own_grace_period_is_blocked_on_postgres() {
     let mut long = Contender::connect_to(&postgres.url(), 2).await;
     long.request.ttl = Ttl::new(Duration::from_secs(600)).expect("a lease");
     let attempt = long.backend.controls().expect("controls").acquire_in_turn(long.request.clone());
-    assert!(attempt.await.expect("a response").is_blocked);
+    assert_eq!(attempt.await.expect("a response").blocked_by, Some(Obstacle::GracePeriod));
 }

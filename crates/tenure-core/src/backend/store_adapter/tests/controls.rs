@@ -65,7 +65,8 @@ impl Standby {
 
     /// For each announcement, whether it lists the standby.
     fn announcements(&mut self) -> Vec<bool> {
-        core::iter::from_fn(|| self.adapter.poll_announcement())
+        announce_all(&mut self.adapter, self.now)
+            .into_iter()
             .map(|it| it.kind != AnnouncementKind::Withdrawal)
             .collect()
     }
@@ -111,16 +112,20 @@ fn standby_is_announced_twice_a_minute_until_it_leads_or_leaves() {
     let mut standby = Standby::start();
     standby.poll_after(0, false);
     assert_eq!(standby.announcements(), [true]);
-    (0..20).for_each(|_| standby.poll_after(3, false));
-    assert_eq!(standby.announcements(), [true, true]);
+    let renewals = (0..20).flat_map(|_| {
+        standby.poll_after(3, false);
+        standby.announcements()
+    });
+    assert_eq!(Vec::from_iter(renewals), [true, true]);
     standby.poll_after(3, true);
     assert_eq!(standby.announcements(), [false]);
 
     let mut standby = Standby::start();
     standby.poll_after(0, false);
+    assert_eq!(standby.announcements(), [true]);
     standby
         .submit(Command::Withdraw { session: standby.session, election: standby.election.clone() });
-    assert_eq!(standby.announcements(), [true, false]);
+    assert_eq!(standby.announcements(), [false]);
 
     let mut uncontended = Standby::start();
     uncontended.poll_after(0, true);

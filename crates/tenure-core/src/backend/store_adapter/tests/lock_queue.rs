@@ -1,7 +1,7 @@
 //! A waiter for a lock: its place, its polls, and what it tells its observers.
 
 use super::*;
-use crate::backend::{AnnouncementKind, Attempt, ElectionState, Queueing};
+use crate::backend::{AnnouncementKind, Attempt, ElectionState, Obstacle, Queueing};
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -15,25 +15,24 @@ fn held(position: u32) -> Result<Attempt, StoreError> {
     let rival = SessionId { process: Incarnation::from_random(99), number: 1 };
     Ok(Attempt {
         state: ElectionState { position, ..held_state(rival, Token::new(7)) },
-        is_blocked: false,
+        blocked_by: None,
     })
 }
 
 fn free(position: u32) -> Result<Attempt, StoreError> {
     let state = ElectionState { holder: None, revision: Revision::new(8), position, again: None };
-    Ok(Attempt { state, is_blocked: false })
+    Ok(Attempt { state, blocked_by: None })
 }
 
 fn blocked(response: Result<Attempt, StoreError>) -> Result<Attempt, StoreError> {
-    response.map(|it| Attempt::blocked(it.state))
+    response.map(|it| Attempt { blocked_by: Some(Obstacle::Paused), ..it })
 }
 
 struct Waiter {
     adapter: StoreAdapter,
     session: SessionId,
     now: Moment,
-    /// Whether the last update said that the lock is kept for others, if it showed a vacancy.
-    vacancy: Option<bool>,
+    obstacle: Obstacle,
     effects: Vec<AdapterEffect>,
 }
 
@@ -41,7 +40,13 @@ impl Waiter {
     fn new() -> Self {
         let now = Moment::from_nanos(1);
         let (adapter, session) = open_adapter(Ttl::DEFAULT, now);
-        Self { adapter: adapter.with_controls(), session, now, vacancy: None, effects: Vec::new() }
+        Self {
+            adapter: adapter.with_controls(),
+            session,
+            now,
+            obstacle: Obstacle::NoResponse,
+            effects: Vec::new(),
+        }
     }
 
     /// A waiter for `x` whose first acquisition got this response.
@@ -83,10 +88,7 @@ impl Waiter {
         for effect in effects(&mut self.adapter) {
             match effect {
                 AdapterEffect::Run { .. } => self.effects.push(effect),
-                AdapterEffect::Say(StoreEvent::Seen(update)) => {
-                    let is_vacant = update.observation.view == View::Vacant;
-                    self.vacancy = is_vacant.then(|| update.observation.is_kept_for_others());
-                }
+                AdapterEffect::Say(StoreEvent::Obstructed(_, obstacle)) => self.obstacle = obstacle,
                 _ => {}
             }
         }
@@ -94,7 +96,7 @@ impl Waiter {
 
     /// The elections for which it has announced a place since the last call.
     fn places(&mut self) -> Vec<ElectionName> {
-        let announcements = core::iter::from_fn(|| self.adapter.poll_announcement());
+        let announcements = announce_all(&mut self.adapter, self.now).into_iter();
         announcements
             .filter(|it| it.kind == AnnouncementKind::Place)
             .map(|it| it.request.election)
@@ -104,24 +106,27 @@ impl Waiter {
 
 #[test]
 fn only_a_waiter_that_could_start_takes_a_place_and_finds_a_free_lock_busy() {
-    let refused = || Err(StoreError::Refused { why: "the disk is full".into() });
-    for (mode, response, has_place, vacancy) in [
-        (Queueing::Join, held(1), true, None),
-        (Queueing::Join, free(2), true, Some(true)),
-        (Queueing::Join, blocked(held(1)), false, None),
-        (Queueing::Join, blocked(free(1)), false, Some(false)),
-        (Queueing::Join, refused(), false, None),
-        (Queueing::Yield, free(2), false, Some(true)),
-        (Queueing::Ignore, free(1), false, Some(false)),
+    use Obstacle::{Held, KeptForOthers, Outage, Paused, Refused, Vacant};
+    let refused = Err(StoreError::Refused { why: "full".into() });
+    let down = Err(StoreError::Unavailable { why: "down".into() });
+    for (mode, response, has_place, obstacle) in [
+        (Queueing::Join, held(1), true, Held),
+        (Queueing::Join, free(2), true, KeptForOthers),
+        (Queueing::Join, blocked(held(1)), false, Held),
+        (Queueing::Join, blocked(free(1)), false, Paused),
+        (Queueing::Join, refused, false, Refused("full".into())),
+        (Queueing::Join, down, false, Outage("the store is unavailable: down".into())),
+        (Queueing::Yield, free(2), false, KeptForOthers),
+        (Queueing::Ignore, free(1), false, Vacant),
     ] {
         let mut waiter = Waiter::start(mode, response.clone());
-        let outcome = (!waiter.places().is_empty(), waiter.vacancy);
-        assert_eq!(outcome, (has_place, vacancy), "{mode:?}, {response:?}");
+        let outcome = (!waiter.places().is_empty(), waiter.obstacle);
+        assert_eq!(outcome, (has_place, obstacle), "{mode:?}, {response:?}");
     }
 }
 
 #[test]
-fn waiter_that_the_store_refuses_stops_renewing_its_place() {
+fn waiter_that_the_store_refuses_withdraws_its_place() {
     let mut waiter = Waiter::start(Queueing::Join, held(1));
     waiter.places();
     for _ in 0..20 {
@@ -133,8 +138,12 @@ fn waiter_that_the_store_refuses_stops_renewing_its_place() {
         waiter.adapter.changed(Change::Everything, waiter.now);
         waiter.respond(if is_read { free(1) } else { refused });
     }
-    assert_eq!(waiter.places(), []);
-    assert_ne!(waiter.vacancy, Some(true));
+    let announcements = announce_all(&mut waiter.adapter, waiter.now);
+    assert_eq!(
+        Vec::from_iter(announcements.iter().map(|it| it.kind)),
+        [AnnouncementKind::Withdrawal]
+    );
+    assert_eq!(waiter.obstacle, Obstacle::Refused("the lease is too long".into()));
 }
 
 #[test]
@@ -147,8 +156,31 @@ fn polls_slow_down_to_one_acquisition_a_second() {
     );
     (0..20).for_each(|_| _ = waiter.respond(held(2)));
     waiter.places();
-    assert_eq!([(); 3].map(|()| waiter.respond(held(2))), [("acquire", ms(1000)); 3]);
-    assert_eq!(waiter.places().len(), 3);
+    for _ in 0..3 {
+        assert_eq!(waiter.respond(held(2)), ("acquire", ms(1000)));
+        assert_eq!(waiter.places().len(), 1);
+    }
+}
+
+#[test]
+fn notified_waiter_polls_quickly_only_while_the_lock_is_free() {
+    let mut waiter = Waiter::new();
+    waiter.adapter.set_notified(true);
+    waiter.contend("x", Queueing::Join);
+    waiter.respond(held(2));
+    assert_eq!(waiter.respond(free(2)), ("acquire", ms(1000)));
+    assert_eq!(waiter.respond(free(2)), ("read", ms(10)));
+}
+
+#[test]
+fn withdrawal_is_confirmed_only_when_the_place_is_gone() {
+    let mut waiter = Waiter::start(Queueing::Join, held(1));
+    waiter.places();
+    waiter.submit(Command::Withdraw { session: waiter.session, election: name("x") });
+    waiter.respond(held(1));
+    assert!(waiter.adapter.has_open_requests());
+    waiter.places();
+    assert!(!waiter.adapter.has_open_requests());
 }
 
 #[test]
@@ -167,7 +199,11 @@ fn notification_brings_the_poll_forward_by_position() {
 fn waiter_acquires_when_it_is_first_or_the_lock_stays_free() {
     let mut first = Waiter::start(Queueing::Join, held(1));
     assert_eq!(first.respond(free(1)), ("read", ms(5)));
-    assert_eq!(first.vacancy, None, "a caller that gives up now has found the lock busy");
+    assert_eq!(
+        first.obstacle,
+        Obstacle::Held,
+        "a caller that gives up now has found the lock busy"
+    );
     assert_eq!(first.respond(held(1)), ("acquire", ms(0)));
 
     // A handover may name it.

@@ -473,6 +473,7 @@ impl Model for System {
             StoreUnavailable if lease_left.is_none() => [StoreUnavailable];
             OtherLeaderKnown if config.wait_timeout.is_some() =>
                 [OtherLeaderKnown(true), OtherLeaderKnown(false)];
+            StoreAnswered if !config.answer_margin.is_zero() => [StoreAnswered];
             SlotDone if self.has_slots && is_campaigning => [SlotDone];
             SlotLost if self.has_slots && is_campaigning => [SlotLost];
             SlotSuperseded if self.has_slots && is_campaigning => [SlotSuperseded];

@@ -6,7 +6,7 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::http::{
-    candidate::{CandidateKey, shutdown, slot},
+    candidate::{CandidateKey, registration::Phase, shutdown, slot},
     wire::Problem,
 };
 
@@ -34,6 +34,10 @@ impl StoreProbe for Store {
             Self::Up => Ok(()),
             Self::Silent => pending().await,
         }
+    }
+
+    async fn is_paused(&self, _: &ElectionName) -> bool {
+        false
     }
 }
 
@@ -85,7 +89,7 @@ impl Port {
     /// A candidate that the store has queued.
     async fn queued(&self, id: &str, query: &str) -> AdmissionGuard {
         let (mut guard, ..) = self.admit(id, query, Store::Up).await.unwrap();
-        guard.registration().update(|status| status.flags.is_elected_or_queued = true);
+        guard.registration().set_phase(Phase::Waiting);
         guard.release_start_permit();
         guard
     }
@@ -150,7 +154,7 @@ async fn newcomer_waits_or_is_refused_at_a_full_queue() {
         (None, LOCK, Store::Silent, "admitted", 0),
         (Capacity, LOCK, Store::Up, "Full", 0),
         (Capacity, RESUME, Store::Up, "Full", 0),
-        (StartPermits, LOCK, Store::Up, "Overloaded", 2000),
+        (StartPermits, LOCK, Store::Up, "Overloaded", 1167),
         (StartPermits, RESUME, Store::Up, "admitted", 0),
         (LateLeaders, CAMPAIGN, Store::Up, "Overloaded", 2000),
         (LateLeaders, "timeout_ms=9000", Store::Up, "admitted", 3000),
@@ -158,6 +162,8 @@ async fn newcomer_waits_or_is_refused_at_a_full_queue() {
         (WaitingRoom, LOCK, Store::Up, "IdInUse", 20),
         (Id, LOCK, Store::Up, "IdInUse", 1020),
         (Id, TRY_LOCK, Store::Up, "IdInUse", 20),
+        // With only this port, the id can only be that of another thread.
+        (Id, "wait_ms=0", Store::Up, "NotElected", 20),
         (Id, CAMPAIGN, Store::Silent, "IdInUse", 20),
         (ElectionQueue, LOCK, Store::Up, "NotElected", 1000),
         (ElectionQueue, "slot=5&wait_ms=1000", Store::Up, "NotElected", 1000),
@@ -167,9 +173,10 @@ async fn newcomer_waits_or_is_refused_at_a_full_queue() {
         (WaitingRoom, UNLIMITED_LOCK, Store::Up, "IdInUse", 20),
         (ElectionQueue, UNLIMITED_LOCK, Store::Up, "admitted", 0),
         // An outage must never look like a busy lock.
-        (Id, LOCK, Store::Silent, "StoreTimedOut", 4000),
+        (Id, LOCK, Store::Silent, "Unavailable", 1750),
         (StartingId, TRY_LOCK, Store::Up, "StoreTimedOut", 3000),
-        (ElectionQueue, LOCK, Store::Silent, "StoreTimedOut", 4000),
+        (ElectionQueue, LOCK, Store::Silent, "Unavailable", 1750),
+        (ElectionQueue, "slot=5&wait_ms=1000", Store::Silent, "StoreTimedOut", 6000),
     ] {
         let (port, situation) = (Port::new(), format!("{obstacle:?}, {query}, {store:?}"));
         let blocker = port.block(obstacle).await;
@@ -181,11 +188,11 @@ async fn newcomer_waits_or_is_refused_at_a_full_queue() {
 
 #[tokio::test(start_paused = true)]
 async fn waiter_holds_no_start_permit_and_its_wait_is_charged_to_its_budget() {
-    // The obstacle goes after 100 ms. Then: when it is admitted, the rest of its wait, and its store deadline.
+    // The obstacle goes after 100 ms. Then: when it is admitted, the end of its wait, and its store deadline.
     for (obstacle, expected) in [
-        (Obstacle::StartPermits, [100, 1000, 3000]),
-        (Obstacle::Id, [100, 900, 3100]),
-        (Obstacle::ElectionQueue, [100, 900, 3100]),
+        (Obstacle::StartPermits, [100, 1000, 1500]),
+        (Obstacle::Id, [100, 1000, 1600]),
+        (Obstacle::ElectionQueue, [100, 1000, 1600]),
     ] {
         let port = Port::new();
         let (blocker, started_at) = (port.block(obstacle).await, Instant::now());
@@ -199,9 +206,14 @@ async fn waiter_holds_no_start_permit_and_its_wait_is_charged_to_its_budget() {
             );
             drop(blocker);
         };
-        let (admitted, ()) = tokio::join!(port.admit("a", LOCK, Store::Up), unblock);
+        let (admitted, ()) =
+            tokio::join!(port.admit("a", "wait_ms=1000&timeout_ms=1500", Store::Up), unblock);
         let (guard, _, budget) = admitted.unwrap();
-        let times = [started_at.elapsed(), budget.wait, budget.store_deadline - started_at];
+        let times = [
+            started_at.elapsed(),
+            budget.wait_end - started_at,
+            budget.store_deadline - started_at,
+        ];
         assert_eq!(times, expected.map(ms), "{obstacle:?}");
         assert_eq!(port.free_start_permits(), 1, "{obstacle:?}");
         drop(guard);
@@ -308,7 +320,7 @@ async fn waiter_that_gets_no_second_start_permit_gives_its_id_and_turn_back() {
         permits
     };
     let (outcome, blocker) = tokio::join!(port.outcome(LOCK, Store::Up), take_permits);
-    assert_eq!(outcome, ("Overloaded".into(), 2250));
+    assert_eq!(outcome, ("Overloaded".into(), 1250));
     drop(blocker);
     port.assert_all_returned("no second permit");
 }
@@ -388,7 +400,7 @@ async fn lock_without_a_limit_gets_its_id_in_turn_and_then_has_time_for_the_stor
     };
     let waiter = async {
         let (guard, _, budget) = port.admit("a", UNLIMITED_LOCK, Store::Up).await.unwrap();
-        guard.registration().update(|status| status.flags.is_elected_or_queued = true);
+        guard.registration().set_phase(Phase::Waiting);
         (guard, budget.store_deadline - Instant::now())
     };
     let ((guard, time_for_store), later_outcome) = tokio::join!(waiter, release);
