@@ -7,8 +7,8 @@ from itertools import pairwise
 
 import stores
 from cases_jobs import last_result
-from fixture import LONG, PATH, Fixture, Port, case
-from processes import TIMEOUT, Worker, expect, until
+from fixture import LONG, PATH, SHORT, Fixture, Port, case
+from processes import TIMEOUT, Worker, expect, pause, until
 
 LONG_WAIT = ("--wait-ms", round(LONG * 1000))
 WAIT_ENDED = "the wait ended before the store answered"
@@ -81,9 +81,9 @@ def impatient_on_redis(fixture: Fixture) -> None:
     impatient_callers(fixture, store.agent(fixture), store.agent(fixture))
 
 
-def cancellable(fixture: Fixture, at: Port, *flags: object) -> Worker:
+def cancellable(fixture: Fixture, at: Port, *flags: object, ttl: float = LONG) -> Worker:
     cancel_file = fixture.home / "cancel"
-    return fixture.worker("a", at, "--try", "--cancel-file", cancel_file, *flags, ttl=LONG)
+    return fixture.worker("a", at, "--try", "--cancel-file", cancel_file, *flags, ttl=ttl)
 
 
 def cancel(fixture: Fixture, worker: Worker) -> None:
@@ -111,19 +111,18 @@ def cancel_at_frozen_port(fixture: Fixture) -> None:
     holds_nothing(fixture, a, node)
 
 
-def cancel_before_response(fixture: Fixture, method: str, *flags: object, waits: bool) -> Port:
+def cancel_before_response(fixture: Fixture, method: str, waits: bool) -> None:
     """The node has elected the caller, but its response to `method` is still on its way."""
     node, gate = fixture.node(), fixture.home / "gate"
     proxy = fixture.proxy(node, method, str(gate))
     with node.held() if waits else contextlib.nullcontext():
-        a = cancellable(fixture, proxy, *flags, *(LONG_WAIT if waits else ()))
+        a = cancellable(fixture, proxy, *(LONG_WAIT if waits else ()))
         if waits:
             node.wait_queued(a)
     until("the response is delayed", lambda: "delaying" in proxy.process.out.read_text())
     cancel(fixture, a)
     gate.touch()
     holds_nothing(fixture, a, node)
-    return node
 
 
 @case(30, "a cancellation before the first line, with a wait")
@@ -141,11 +140,47 @@ def cancel_during_check(fixture: Fixture) -> None:
     cancel_before_response(fixture, "POST", waits=True)
 
 
+@case(30, "a job that is cancelled before the store responds leaves its slot free")
+def cancel_job_before_slot(fixture: Fixture) -> None:
+    store = stores.redis(fixture, LONG)
+    agent = store.agent(fixture)
+    proxy = fixture.proxy(agent, "PUT", str(fixture.home / "gate"))
+    store.server.freeze()
+    a = cancellable(fixture, proxy, "--slot", "1")
+    until("the request is sent", lambda: "forwarding" in proxy.process.out.read_text())
+    cancel(fixture, a)
+    # Long enough for the agent to see a closed connection, but not for it to give up on its store.
+    pause(0.5)
+    store.server.thaw()
+    b = fixture.worker("b", agent, "--slot", "1", *LONG_WAIT, "--steps", 1, ttl=LONG)
+    b.wait_for_exit()
+    b.assert_never("skipped", "nobody has run the job")
+    a.assert_never("elected", "it was cancelled")
+
+
 @case(30, "a job that is cancelled after it took its slot has not succeeded")
-def cancel_job(fixture: Fixture) -> None:
-    node = cancel_before_response(fixture, "PUT", "--slot", "1", waits=False)
+def cancel_job_after_slot(fixture: Fixture) -> None:
+    """Its unread grant may hold the election for a lease."""
+    node, gate = fixture.node(), fixture.home / "gate"
+    proxy = fixture.proxy(node, "PUT", str(gate))
+    a = cancellable(fixture, proxy, "--slot", "1", ttl=SHORT)
+    until("the response is delayed", lambda: "delaying" in proxy.process.out.read_text())
+    cancel(fixture, a)
+    gate.touch()
     until("the run has ended", lambda: last_result(node) not in (None, "running"))
     expect(last_result(node) != "succeeded", "a run that never began has succeeded")
+    a.assert_never("elected", "it was cancelled")
+
+
+@case(30, "a job with a wait runs although its first check fails")
+def job_needs_no_check(fixture: Fixture) -> None:
+    """Its slot is taken by then, so nobody else would run it."""
+    node, gate = fixture.node(), fixture.home / "gate"
+    proxy = fixture.proxy(node, "POST", str(gate))
+    a = fixture.worker("a", proxy, "--slot", "1", *LONG_WAIT, "--steps", 1, ttl=LONG)
+    a.wait_for("work")
+    gate.touch()
+    a.wait_for_exit()
 
 
 def wait_ends(fixture: Fixture, port: Port) -> Worker:

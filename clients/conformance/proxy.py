@@ -29,7 +29,9 @@ async def serve(port: str, target: str, method: str = "", gate: str = "") -> Non
 
         async def on_request(data: bytes) -> None:
             nonlocal is_delayed
-            is_delayed |= bool(method) and data.startswith(f"{method} /".encode())
+            if method and data.startswith(f"{method} /".encode()):
+                is_delayed = True
+                print("forwarding", flush=True)
 
         async def on_response(_: bytes) -> None:
             if is_delayed and not os.path.exists(gate):
