@@ -182,6 +182,12 @@ impl Front {
             }
             loop {
                 match self.helpers.ipc.try_recv() {
+                    RecvResult::Message(Message::GaveUp(code), _) => {
+                        if let Some(backstop) = self.helpers.backstop.take() {
+                            backstop.kill();
+                        }
+                        return Ok(code);
+                    }
                     RecvResult::Message(message, file) => self.on_message(message, file),
                     RecvResult::Empty => break,
                     RecvResult::Closed => {
@@ -310,6 +316,7 @@ impl Front {
                 helpers.sigint = SigintWatcher::start(command, self.may_restart, self.output).ok();
             }
             Message::Pong
+            | Message::GaveUp(_)
             | Message::NothingToSuspend
             | Message::Hello { .. }
             | Message::SharedMemory

@@ -78,6 +78,8 @@ pub(crate) enum Message {
     Standby,
     /// Supervisor to front: the command has started, or has exited.
     Running(bool),
+    /// Supervisor to front: exit with this code now. Nothing runs, and the supervisor only stays to leave the queue.
+    GaveUp(u8),
     /// Supervisor to front, for the service manager.
     Notify(String),
 }
@@ -105,6 +107,7 @@ impl fmt::Display for Message {
             Self::NothingToSuspend => write!(f, "nothing-to-suspend"),
             Self::Standby => write!(f, "standby"),
             Self::Running(is_running) => write!(f, "running {is_running}"),
+            Self::GaveUp(code) => write!(f, "gave-up {code}"),
             Self::Notify(text) => write!(f, "notify {text}"),
         }
     }
@@ -119,6 +122,7 @@ impl Message {
                 is_on_terminal: first.parse().ok()?,
                 signal_mask: second.parse().ok()?,
             },
+            "gave-up" => Self::GaveUp(first.parse().ok()?),
             "signal" => {
                 Self::Signal { number: first.parse().ok()?, from_terminal: second.parse().ok()? }
             }

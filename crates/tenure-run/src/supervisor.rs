@@ -14,6 +14,7 @@ mod checks;
 mod eligibility;
 mod exits;
 mod front;
+mod giving_up;
 mod leader_tracker;
 mod lease_watch;
 mod lost_runs;
@@ -37,7 +38,7 @@ use tenure_command::{
     output::{Output, queue, time},
 };
 use tenure_core::{
-    Moment, Token,
+    Token,
     work::{Run, RunResult},
 };
 use tenure_quorum::clock;
@@ -68,8 +69,6 @@ use crate::{
     store::{SharedLease, StoreCommand},
 };
 
-/// A lock exits within a second of the end of its `--wait`.
-const MAX_OVERRUN: Duration = Duration::from_millis(950);
 /// How often to poll a network device whose link is down.
 const LINK_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum wait for background hooks at exit.
@@ -94,6 +93,8 @@ struct Supervisor {
     /// Other hosts' runs to report, unless their results are only late.
     lost_runs: BTreeMap<Token, Run>,
     exit_code: Option<u8>,
+    /// The wait has ended, and the store has not yet confirmed that this process has left the queue.
+    is_still_leaving: bool,
 }
 
 /// Runs the supervisor, and returns the exit code.
@@ -116,6 +117,9 @@ pub(crate) fn run(settings: Settings, output: Output) -> CliResult<u8> {
     messages::print_exit_messages(code, machine.cause(), failure, candidacy, output);
     if settings.options.tick.is_some() {
         crate::settings::scheduled_tick::ScheduledTick::flush_log(workload.children.stdin());
+    }
+    if supervisor.is_still_leaving {
+        supervisor.leave_in_background(code);
     }
     Ok(code)
 }
@@ -182,6 +186,7 @@ impl Supervisor {
             pending_failures: Vec::new(),
             lost_runs: BTreeMap::new(),
             exit_code: None,
+            is_still_leaving: false,
         })
     }
 
@@ -233,6 +238,7 @@ impl Supervisor {
         self.poll_delayed_end();
         let now = clock::moment();
         if self.leave_deadline().is_some_and(|at| now >= at) {
+            self.is_still_leaving = true;
             self.handle(Input::Released);
         }
         self.workload.children.kill_overdue(now);
@@ -429,16 +435,6 @@ impl Supervisor {
             return self.handle(Input::Released);
         }
         self.send_command(StoreCommand::Release { stay_queued, end, ended_at });
-    }
-
-    /// When a lock that has given up exits, even if the store has not confirmed that it has left the queue. A
-    /// job waits for that, because it may have taken its slot.
-    fn leave_deadline(&self) -> Option<Moment> {
-        let has_given_up = self.machine.phase() == Phase::Releasing
-            && matches!(self.machine.cause(), Some(StopCause::TimedOut | StopCause::LeaderUnknown));
-        let has_limit =
-            self.settings.options.timing.wait.is_some() && self.settings.job.slot.is_none();
-        Some(self.machine.wait_ends_at().filter(|_| has_given_up && has_limit)? + MAX_OVERRUN)
     }
 
     fn send_command(&mut self, command: StoreCommand) {

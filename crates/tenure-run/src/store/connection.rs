@@ -38,9 +38,13 @@ pub(crate) async fn open(
             Err(failure)
                 if is_transient(&failure, settings) && !settings.options.timing.no_wait =>
             {
-                // An attempt that `--wait` has cut short does not show that the store is down.
-                let was_cut_short = settings.is_timeout_shortened;
-                on_error(if was_cut_short { wait_ended_failure(failure.reason) } else { failure });
+                // An attempt that `--wait` has cut short does not show whether the nodes are down or far away.
+                let advice = "check that the nodes are running, or allow more time with --wait";
+                on_error(if settings.is_timeout_shortened {
+                    wait_ended_failure(failure.reason, advice)
+                } else {
+                    failure
+                });
                 sleep(backoff.next_delay()).await;
             }
             result => return result,
@@ -49,9 +53,8 @@ pub(crate) async fn open(
 }
 
 /// The error for a store that may be healthy, and has only not responded within the wait.
-pub(crate) fn wait_ended_failure(reason: String) -> Failure {
+pub(crate) fn wait_ended_failure(reason: String, advice: &str) -> Failure {
     let summary = format!("{}: nothing ran", Obstacle::NoResponse);
-    let advice = "allow more time with --wait; if that does not help, run tenure doctor";
     Failure::new(Exit::Unavailable, summary, reason, advice)
 }
 

@@ -160,6 +160,11 @@ impl Candidacy {
         self.events.try_recv().ok()
     }
 
+    /// Blocks until such an event, and discards all others.
+    pub(super) fn wait_for(&self, is_awaited: impl Fn(&StoreEvent) -> bool) {
+        self.events.iter().find(is_awaited);
+    }
+
     /// Sends a command. Returns false if the store thread has exited.
     pub(super) fn send(&self, command: StoreCommand) -> bool {
         self.commands.send(command).is_ok()

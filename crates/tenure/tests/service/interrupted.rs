@@ -68,18 +68,19 @@ async fn run_repeats_a_service_that_has_seen_the_loss_but_returns_a_locks_result
         for is_service in [true, false] {
             let elector = elector(&format!("run-{name}-{is_service}")).await;
             let repeats = if is_service { has_seen } else { name == "stop" };
-            let expected = 1 + u32::from(repeats);
+            // A lock that has not seen the loss fails.
+            let expected = (is_service || has_seen).then_some(1 + u32::from(repeats));
 
             let body = &std::sync::Mutex::new(loses_once(&elector, look));
             let candidate = elector.candidate("e", "a").service(is_service);
             let calls =
                 candidate.run(|lead| async move { Ok::<_, Error>(body.lock().unwrap()(&lead)) });
-            assert_eq!(with_timeout(calls).await.unwrap(), expected, "{name} {is_service}");
+            assert_eq!(with_timeout(calls).await.ok(), expected, "{name} {is_service}");
 
             let mut body = loses_once(&elector, look);
             let candidate = tenure::blocking::Elector::from(elector).candidate("e", "a");
             let calls = candidate.service(is_service).run(|lead| Ok::<_, Error>(body(lead)));
-            assert_eq!(calls.unwrap(), expected, "blocking {name} {is_service}");
+            assert_eq!(calls.ok(), expected, "blocking {name} {is_service}");
         }
     }
 }

@@ -52,6 +52,11 @@ fn agent_names_the_true_reason() {
     holder.release();
     wait_until("a vacancy", || tenure("leader stock").url(url).run().out.is_empty());
     assert_refused(start_callers(&agent, 1500), false, "the election is paused");
+    assert_refused(
+        vec![Client::send(&agent.web, "stock", "job", "slot=1")],
+        false,
+        "the election is paused",
+    );
     tenure("resume stock").url(url).ok();
 
     let (holder, callers) = (hold(), start_callers(&agent, 4000));
@@ -109,6 +114,23 @@ fn short_wait_gets_a_free_lock() {
         assert!(result.code == Some(0) || result.err.contains(WAIT_ENDED), "{}", result.err);
         result.code == Some(0)
     });
+}
+
+/// The store grants the lock only after the command has exited.
+#[test]
+fn command_that_has_given_up_releases_a_late_grant() {
+    let server = Postgres::start(&[]).unwrap();
+    let url = &server.url();
+    tenure("lock first -- true").url(url).ok();
+    let proxy = Proxy::start(server.port()).unwrap();
+    proxy.hold_request_with("impatient");
+    let command = tenure("lock stock --id impatient --ttl 1h -w 2s -- true")
+        .url(&proxy.url(url, server.port()));
+    command.run().expect(123).assert_error(&[WAIT_ENDED]);
+    proxy.release_held();
+    let grants = "SELECT count(*) FROM tenure_lease WHERE election = 'stock' AND revision > 0";
+    wait_until("the late grant", || server.sql(grants).unwrap() == "1");
+    tenure("lock stock -w 20s -- true").url(url).ok();
 }
 
 #[test]

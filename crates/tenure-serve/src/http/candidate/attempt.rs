@@ -93,7 +93,7 @@ async fn wait_error(
         give_up::confirm(obstacle, &candidate.shared.store.reader, &key.election, budget).await
     } else {
         // The store has only just responded.
-        Ok(obstacle)
+        Ok(give_up::name_pause(obstacle, &candidate.shared.store.reader, &key.election).await)
     };
     confirmed
         .map_or_else(|error| error, |obstacle| CandidateError::NotElected(key.clone(), obstacle))

@@ -45,13 +45,21 @@ pub(super) async fn confirm(
     if matches!(obstacle, Obstacle::Refused(_) | Obstacle::Outage(_)) {
         return Err(CandidateError::Unavailable(obstacle));
     }
-    let is_paused = async {
-        obstacle == Obstacle::Vacant
-            && timeout(PAUSE_QUERY_TIMEOUT, store.is_paused(election)).await == Ok(true)
-    };
-    let (ping, is_paused) = tokio::join!(budget.until_end(store.ping(election)), is_paused);
+    let (ping, obstacle) =
+        tokio::join!(budget.until_end(store.ping(election)), name_pause(obstacle, store, election));
     ping??;
-    Ok(if is_paused { Obstacle::Paused } else { obstacle })
+    Ok(obstacle)
+}
+
+/// Asks whether a pause is the cause of a vacancy.
+pub(super) async fn name_pause(
+    obstacle: Obstacle,
+    store: &impl StoreProbe,
+    election: &ElectionName,
+) -> Obstacle {
+    let is_paused = obstacle == Obstacle::Vacant
+        && timeout(PAUSE_QUERY_TIMEOUT, store.is_paused(election)).await == Ok(true);
+    if is_paused { Obstacle::Paused } else { obstacle }
 }
 
 /// For a request whose wait has ended in a queue of this port: the obstacle of the candidates that have
