@@ -33,6 +33,34 @@ def test_only_a_request_that_cannot_wait_asks_for_a_grant(
         assert query(puts(requests)[0]).get("grant") == grant
 
 
+def test_a_job_asks_for_a_grant_although_it_waits() -> None:
+    with scripted(CONTENDS + ELECTED, LEADS) as (url, requests):
+        tenure.campaign("jobs", at=url, ttl=LONG_TTL).try_lead(print, slot="1", wait=TIMEOUT)
+    assert query(puts(requests)[0]).get("grant") == "true"
+
+
+def test_the_next_call_waits_for_the_release_of_a_cancelled_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("tenure._runner.PENDING_RELEASE_TIMEOUT", 3600)
+
+    async def take(wait: float) -> None:
+        async with tenure.campaign("jobs", at=url, ttl=8).aleadership(wait):
+            pass
+
+    async def main() -> None:
+        task = asyncio.ensure_future(take(TIMEOUT))
+        await asyncio.to_thread(until, "the check", lambda: len(requests) > 2)
+        task.cancel()
+        await asyncio.wait([task])
+        await asyncio.wait_for(take(0), TIMEOUT)
+
+    with scripted(CONTENDS + ELECTED, LEADS, None, None, NO_RESPONSE) as (url, requests):
+        asyncio.run(main())
+    methods = [request.split()[0] for request in requests if not request.startswith("GET")]
+    assert methods[:4] == ["PUT", "POST", "DELETE", "PUT"]
+
+
 def test_a_cancelled_caller_releases_although_its_check_gets_no_response() -> None:
     def sent(method: str) -> list[str]:
         return [request for request in requests if request.startswith(method)]
@@ -80,6 +108,13 @@ def test_a_wait_that_ends_in_an_outage_names_the_last_error(slot: str | None) ->
         with pytest.raises(tenure.Unavailable, match=f"{WAIT_ENDED}.*Redis is full"):
             campaign.try_lead(print, slot=slot, wait=3, timeout=3600)
     assert int(query(puts(requests)[0])["timeout_ms"]) <= 1500
+
+
+def test_the_end_of_a_wait_is_named_once() -> None:
+    outage = [None, problem(503, "no_quorum", WAIT_ENDED)] * 100
+    with scripted(b"", b"", *outage) as (url, _), pytest.raises(tenure.Unavailable) as error:
+        tenure.campaign("jobs", at=url).try_lead(print, wait=1)
+    assert str(error.value).count(WAIT_ENDED) == 1
 
 
 def test_after_its_wait_a_call_tries_each_port_once() -> None:

@@ -7,6 +7,7 @@ import { hasCode, LockLost, messageOf, Refused, Unavailable } from './errors.js'
 import { FailedPut } from './failed-put.js';
 import { type Leadership, LeadershipMonitor } from './leadership.js';
 import type { LeadOptions, TryOptions } from './options.js';
+import { trackRelease, waitForReleases } from './pending-releases.js';
 import { PortSelector } from './port-selector.js';
 import { failedRun } from './report.js';
 import { after, now, onAbort, sleep } from './time.js';
@@ -15,6 +16,8 @@ import { WaitLimit } from './wait-limit.js';
 const MAX_RETRY_DELAY_S = 30;
 /** How long a service that is stopped waits for the response to its `PUT`. */
 const PENDING_PUT_TIMEOUT_MS = 1000;
+/** How long a call waits for the release of an earlier one that has given up. */
+const PENDING_RELEASE_TIMEOUT_MS = 1000;
 
 /** By the signal of a running body: the ports and the election that it holds. */
 const heldLocks = new WeakMap<AbortSignal, string>();
@@ -97,6 +100,7 @@ class Campaign<T> {
   /** Whether a caller, not a plug-in, makes a single attempt. */
   readonly #isDirectAttempt: boolean;
   readonly #waitLimit: WaitLimit | undefined;
+  readonly #released = Promise.withResolvers<void>();
   #isOpening = false;
   #hasBegun = false;
   #result = failedRun('the body did not start');
@@ -127,6 +131,11 @@ class Campaign<T> {
     return `${this.#selector.names}\n${this.#request.election}`;
   }
 
+  /** Calls without an id count as one candidate, although each gets a default id that is not in use. */
+  get #candidateKey(): string {
+    return `${this.#lockKey}\n${this.#request.options.id ?? ''}`;
+  }
+
   get #isStopped(): boolean {
     return this.#signal?.aborted || this.#stop.signal.aborted;
   }
@@ -154,7 +163,10 @@ class Campaign<T> {
     this.#warnIfNested();
     const { isSingleAttempt, options } = this.#request;
     const gaveUp = Promise.withResolvers<Outcome<T>>();
-    const giveUp = () => gaveUp.resolve({ status: 'stopped' });
+    const giveUp = () => {
+      trackRelease(this.#candidateKey, this.#released.promise);
+      gaveUp.resolve({ status: 'stopped' });
+    };
     const cancels: (() => void)[] = [];
     const onStop = () => {
       this.#stop.abort();
@@ -163,6 +175,7 @@ class Campaign<T> {
     };
     const onDeadline = () => {
       if (this.#hasBegun) return;
+      trackRelease(this.#candidateKey, this.#released.promise);
       gaveUp.reject(this.#waitEnded());
       this.#stop.abort();
     };
@@ -178,6 +191,8 @@ class Campaign<T> {
 
   async #contendUntilDone(): Promise<Outcome<T>> {
     try {
+      const timeoutMs = Math.min(PENDING_RELEASE_TIMEOUT_MS, this.#waitLimit?.spareMs ?? Number.POSITIVE_INFINITY);
+      await waitForReleases(this.#candidateKey, timeoutMs, this.#stop.signal);
       while (!this.#isStopped) {
         const outcome = await this.#contend();
         if (outcome) return outcome;
@@ -187,6 +202,7 @@ class Campaign<T> {
     } finally {
       this.#request.end();
       this.#failedPut.end();
+      this.#released.resolve();
     }
   }
 
@@ -267,7 +283,10 @@ class Campaign<T> {
 
   #waitEnded(): Unavailable {
     const { cause } = this.#selector;
-    return this.#unavailable(`the wait ended before the store answered${cause ? `: ${messageOf(cause)}` : ''}`, cause);
+    const why = 'the wait ended before the store answered';
+    if (!cause) return this.#unavailable(why, cause);
+    const detail = messageOf(cause);
+    return this.#unavailable(detail.includes(why) ? detail : `${why}: ${detail}`, cause);
   }
 
   /** Logs a skip unless it is the normal case: another candidate has taken this slot, or is taking it. */

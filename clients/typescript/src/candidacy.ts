@@ -186,7 +186,8 @@ export class Candidacy {
     const query = this.#request.query(port, features, this.#resumeKey, storeTimeoutMs);
     const controller = new AbortController();
     // A closed connection does not end a grant. So a response that may have one is read, which lets us release it.
-    const graceMs = query.grant && !isResume ? ABANDONED_PUT_TIMEOUT_MS : 0;
+    // But left open after its caller has gone, a job's request would take a slot for nobody.
+    const graceMs = query.grant && !isResume && query.slot === undefined ? ABANDONED_PUT_TIMEOUT_MS : 0;
     const cancels = [abortAfter(timeoutMs, controller)];
     const abort = () => controller.abort();
     cancels.push(onAbort(signal, () => (graceMs ? cancels.push(after(graceMs, abort)) : abort())));

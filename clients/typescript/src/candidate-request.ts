@@ -103,7 +103,8 @@ export class CandidateRequest implements Candidate {
     }
     const start = { wait_ms: waitMs, slot, resumable: canResume || undefined };
     // A waiter gives up by closing its request, and an unread grant would then keep the lock.
-    const grant = resumeKey !== undefined || !waitMs || undefined;
+    // A job always needs one: its slot is spent even if its first check fails.
+    const grant = resumeKey !== undefined || slot !== undefined || !waitMs || undefined;
     return {
       ...{ checks: true, grant, ttl_ms: this.ttlMs, value, priority, rank },
       ...{ hang_ms: this.#hangMs, timeout_ms: Math.ceil(storeTimeoutMs) },

@@ -19,6 +19,11 @@ export class WaitLimit {
     this.#untried = new Set(ports);
   }
 
+  /** How long the first request can be put off, and still have time for its response. */
+  get spareMs(): number {
+    return this.deadline - MIN_MS_PER_PORT - now();
+  }
+
   /** After the wait itself, only a port that has not been tried gets a request. */
   allowsRetry(port: Port): boolean {
     return now() < (this.#untried.has(port) ? this.deadline : this.#waitUntil);

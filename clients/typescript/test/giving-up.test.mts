@@ -47,6 +47,26 @@ it('only a request that cannot wait asks for a grant', async (t) => {
   assert.equal(sent('POST').length, 2, 'each has sent one check');
 });
 
+it('a job asks for a grant although it waits', async (t) => {
+  const { at, sent } = await scripted(t, [elect]);
+  await tryLead('e', () => {}, { ...at, slot: '1', waitMs: 60_000 });
+  assert.equal(sent('PUT')[0]?.get('grant'), 'true');
+});
+
+it('the next call waits for the release of a cancelled one', async (t) => {
+  const put = Promise.withResolvers<ServerResponse>();
+  const { at, sent } = await scripted(t, [put.resolve, refuse(409, 'duplicate', 'in use')]);
+  const cancel = new AbortController();
+  const first = tryLead('e', never, { ...at, signal: cancel.signal });
+  await put.promise;
+  cancel.abort();
+  await first;
+  const next = tryLead('e', never, { ...at, signal: AbortSignal.timeout(200) });
+  assert.deepEqual(await next, { status: 'stopped' }, 'that wait can be cancelled');
+  assert.equal(sent('PUT').length, 1);
+  assert.deepEqual(await tryLead('e', never, at), { status: 'skipped' }, 'and has a limit');
+});
+
 it('a cancellation returns before its release, which does not overtake a check', async (t) => {
   const check = Promise.withResolvers<ServerResponse>();
   const { at, sent } = await scripted(t, [elect], check.resolve);
@@ -69,6 +89,13 @@ for (const slot of [undefined, '1']) {
     await assert.rejects(tryLead('e', never, options), { name: 'Unavailable', message });
   });
 }
+
+it('the end of a wait is named once', async (t) => {
+  const words = 'the wait ended before the store answered';
+  const { at } = await scripted(t, [refuse(503, 'no_quorum', words)]);
+  const hasWordsOnce = ({ message }: Error) => message.split(words).length === 2;
+  await assert.rejects(tryLead('e', never, { ...at, waitMs: 1000 }), hasWordsOnce);
+});
 
 it('an id that is in use until the wait ends is a skip', async (t) => {
   const { at } = await scripted(t, [refuse(409, 'duplicate', 'in use')]);

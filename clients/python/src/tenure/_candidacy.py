@@ -114,7 +114,7 @@ class Candidacy:
         self._port_id: object = None
         self._features: list[Any] = []
         self._connected = self._leaving = self._check_now = False
-        # Whether a request is pending whose response may promise time.
+        # Whether a request is pending whose response may promise time, and so must be read.
         self._grant_pending = self._check_pending = False
         # Whether the port may have promised time. A closed connection does not end a promise.
         self._may_have_promise = False
@@ -282,8 +282,9 @@ class Candidacy:
         query, timeout = self._put_query(features)
         with contextlib.closing(port.connection()) as stream:
             self.put_sent = True
-            self._grant_pending = "grant" in query
-            self._may_have_promise |= self._grant_pending
+            self._may_have_promise |= "grant" in query
+            # Left open after its caller has gone, a job's request would take a slot for nobody.
+            self._grant_pending = "grant" in query and query.get("slot") is None
             sent = clock()
             try:
                 with timeout_after(timeout, port):
@@ -346,7 +347,8 @@ class Candidacy:
             service="true" if config.is_service else None,
         )
         # A waiter gives up by closing its request, and an unread grant would then keep the lock.
-        if not (query.get("wait_ms") or "lock" in query):
+        # A job always needs one: its slot is spent even if its first check fails.
+        if config.slot is not None or not (query.get("wait_ms") or "lock" in query):
             query["grant"] = "true"
         if "resume" in features and not self._resume_key:
             query["resumable"] = "true"

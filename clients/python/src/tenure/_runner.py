@@ -40,6 +40,8 @@ NESTED = (
 NESTING_WARNING_DELAY = 1.0
 # How long the exit of the process waits for the releases of callers that have given up.
 EXIT_TIMEOUT = 1.0
+# How long the next caller with their id does.
+PENDING_RELEASE_TIMEOUT = 1.0
 
 
 class _SharedId:
@@ -101,6 +103,8 @@ class Runner:
         # With the process id, so that a forked child inherits no queue and no holder.
         self._election_key = (self._pid, *ports._ports, config.election)
         self._id = _SharedId()
+        # Those of later callers that wait for this runner's release.
+        self._successors: set[Notifier] = set()
         self._holder_keys: list[tuple[object, object]] = []
 
     # Called by the application's thread or task.
@@ -215,7 +219,9 @@ class Runner:
     def _wait_ended(self, cause: Error | None) -> Unavailable:
         what = f"cannot determine the leader of {self.config.election}"
         why = "the wait ended before the store answered"
-        return Unavailable(f"{what}: {why}: {cause}" if cause else f"{what}: {why}")
+        if cause:
+            why = str(cause) if why in str(cause) else f"{why}: {cause}"
+        return Unavailable(f"{what}: {why}")
 
     def _is_nested(self, caller: object) -> bool:
         will_wait = self.config.wait_until is None or clock() < self.config.wait_until
@@ -257,6 +263,9 @@ class Runner:
                 from ._timer import KillTimer  # Loads ctypes only if needed.
 
                 self._timer = KillTimer()
+            if self.config.queues:
+                self._id.queue.append(self)  # Before any wait, to keep the order of arrival.
+            await self._wait_for_releases()
             while await self._wait_for_turn() and await self._contend_once():
                 pass
         except Exception as error:
@@ -265,9 +274,20 @@ class Runner:
             self._leave_queue()
             self._ended = True
             _abandoned.discard(self)
-            self.notifier.notify()
+            for notifier in (self.notifier, *self._successors):
+                notifier.notify()
             if self._timer:
                 self._timer.close()
+
+    async def _wait_for_releases(self) -> None:
+        """A caller that has given up may still hold the id, which would look like a busy lock."""
+        pending = [runner for runner in _abandoned.copy() if runner._id is self._id]
+        for runner in pending:
+            runner._successors.add(self.notifier)
+        await self.notifier.wait_async(
+            lambda: self.stopped or all(runner.has_released() for runner in pending),
+            min(PENDING_RELEASE_TIMEOUT, self._limit.spare_time if self._limit else math.inf),
+        )
 
     async def _wait_for_turn(self) -> bool:
         """Returns whether to contend. A caller keeps its turn while it retries a request."""

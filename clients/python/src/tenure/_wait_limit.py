@@ -21,6 +21,11 @@ class WaitLimit:
         """After the wait itself, only a port that has not been tried gets a request."""
         return clock() < (self.deadline if self._untried > 0 else self._wait_until)
 
+    @property
+    def spare_time(self) -> float:
+        """How long the first request can be put off, and still have time for its response."""
+        return self.deadline - MIN_TIME_PER_PORT - clock()
+
     def start_try(self) -> float:
         """Returns when this port must have responded, so that the untried ones have time too."""
         share = (self.deadline - clock()) / max(self._untried, 1)
