@@ -119,26 +119,56 @@ func (c *campaign) attempt(ctx context.Context, slot string, body Body) error {
 	if slot != "" {
 		params = url.Values{"slot": {slot}}
 	}
-	reg, err := c.contend(ctx, params)
-	var problem *Problem
-	if errors.As(err, &problem) && problem.Slot > slot {
-		c.log.Warn("tenure: skipping a slot, because a later one is taken. If a wrong clock or a manual run caused that, run `tenure forget ELECTION` at Tenure's nodes, or rename the task on other stores", "slot", slot, "taken", problem.Slot)
+	for {
+		reg, err := c.contend(ctx, params)
+		var problem *Problem
+		if errors.As(err, &problem) && problem.Slot > slot {
+			c.log.Warn("tenure: skipping a slot, because a later one is taken. If a wrong clock or a manual run caused that, run `tenure forget ELECTION` at Tenure's nodes, or rename the task on other stores", "slot", slot, "taken", problem.Slot)
+		}
+		if err != nil {
+			return err
+		}
+		retry, err := newCandidacy(c, reg).run(ctx, body)
+		if !retry {
+			return err
+		}
+		if err := c.onEndedBeforeBody(ctx, err); err != nil {
+			return err
+		}
 	}
-	if err != nil {
-		return err
+}
+
+// onEndedBeforeBody returns nil if a single attempt should contend again. Its error does not wrap the cause,
+// because ErrLost tells the caller that the body has run.
+func (c *campaign) onEndedBeforeBody(ctx context.Context, cause error) error {
+	err := fmt.Errorf("tenure: the body has not run, and perhaps no other has: %s", strings.TrimPrefix(cause.Error(), "tenure: "))
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case c.slot == "" && now() < c.waitUntil:
+		// The release may have failed, so a later refusal may be caused by this tenure.
+		c.inDoubt = err
+		c.failedPut.onFailure(true, c.ttl)
+		return c.awaitNextTurn(ctx)
+	case c.slot == "" && c.hasDeadline():
+		return waitEnded(err)
 	}
-	_, err = newCandidacy(c, reg).run(ctx, body)
 	return err
 }
 
 // turnPollInterval is the least delay before a caller asks again whether its id is free.
 const turnPollInterval = 50 * time.Millisecond
 
+func (c *campaign) awaitNextTurn(ctx context.Context) error {
+	return sleep(ctx, min(turnPollInterval+rand.N(turnPollInterval), c.waitUntil-now()))
+}
+
 // contend tries the addresses in turn until a port registers the candidate.
 //
 // A PUT whose response was lost may have won. A later refusal may then be caused by that PUT, and not by
 // another process, so nobody would do the work. A single attempt returns an error for it, not ErrSkipped.
 func (c *campaign) contend(ctx context.Context, params url.Values) (*registration, error) {
+	c.awaitOwnReleases(ctx)
 	for {
 		reg, err := c.request(ctx, params)
 		if err == nil {
@@ -161,7 +191,7 @@ func (c *campaign) contend(ctx context.Context, params url.Values) (*registratio
 			return nil, waitEnded(c.inDoubt)
 		case hasCode(err, "duplicate") && now() < c.waitUntil:
 			// Another caller of this process has its turn. The port is fine.
-			if err := sleep(ctx, min(turnPollInterval+rand.N(turnPollInterval), c.waitUntil-now())); err != nil {
+			if err := c.awaitNextTurn(ctx); err != nil {
 				return nil, err
 			}
 			continue
@@ -203,7 +233,8 @@ func (c *campaign) request(ctx context.Context, params url.Values) (*registratio
 	register := func(ctx context.Context) error {
 		return c.register(ctx, reg, params, storeTimeout, storeTimeout+responseTimeout+c.wait)
 	}
-	if !c.mayWait() {
+	// A job's request is closed when its caller gives up. Left open, it could take a slot that nobody runs.
+	if !c.mayWait() && c.slot == "" {
 		return reg, c.registerWithGrant(ctx, reg, register)
 	}
 	putCtx, cancel := c.withLockDeadline(ctx)
@@ -218,7 +249,7 @@ func (c *campaign) request(ctx context.Context, params url.Values) (*registratio
 // ends first, the response is read and released in the background, which then owns the campaign.
 func (c *campaign) registerWithGrant(ctx context.Context, reg *registration, register func(context.Context) error) error {
 	result := make(chan error)
-	c.ports.client.inBackground(func() {
+	done := c.ports.client.inBackground(func() {
 		err := register(context.WithoutCancel(ctx))
 		select {
 		case result <- err:
@@ -232,6 +263,7 @@ func (c *campaign) registerWithGrant(ctx context.Context, reg *registration, reg
 	case err := <-result:
 		return err
 	case <-ctx.Done():
+		c.addPendingRelease(done)
 		return ctx.Err()
 	}
 }

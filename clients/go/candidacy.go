@@ -49,7 +49,7 @@ func (c *candidacy) attach(reg *registration) {
 }
 
 // run returns after the release, unless a single attempt gives up before its body has begun. retry says
-// whether Lead should contend again.
+// whether the tenure has ended with the work still to do, so that contending again may help.
 func (c *candidacy) run(ctx context.Context, body Body) (retry bool, err error) {
 	release := c.startRenewing(ctx)
 	startCtx, cancel := c.withLockDeadline(ctx)
@@ -60,9 +60,11 @@ func (c *candidacy) run(ctx context.Context, body Body) (retry bool, err error) 
 			release(result)
 			return
 		}
+		done := c.ports.client.inBackground(func() { release(result) })
 		select {
-		case <-c.ports.client.inBackground(func() { release(result) }):
+		case <-done:
 		case <-startCtx.Done():
+			c.addPendingRelease(done)
 		}
 	}()
 	retry, result = c.runBodies(ctx, startCtx, body)
@@ -77,7 +79,7 @@ func (c *candidacy) runBodies(ctx, startCtx context.Context, body Body) (retry b
 			if context.Cause(startCtx) == errWaitEnded {
 				return false, errWaitEnded
 			}
-			return !c.single && ctx.Err() == nil && !isPermanent(err), err
+			return ctx.Err() == nil && !isPermanent(err), err
 		}
 		bodyCtx, l := c.start(ctx)
 		if l == nil {

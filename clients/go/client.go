@@ -106,8 +106,14 @@ func (c *Client) credentials() (string, *http.Transport) {
 	return c.accessToken, c.transport
 }
 
-// Close closes the idle connections. It does not stop running calls: cancel their contexts.
+// Close waits up to a second for the background releases of calls that have given up, and closes the idle
+// connections. It does not stop running calls: cancel their contexts.
 func (c *Client) Close() {
+	awaitReleases(context.Background(), maxReleaseWait, func(r pendingRelease) bool { return r.client == c })
+	c.closeWithoutWaiting()
+}
+
+func (c *Client) closeWithoutWaiting() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.closed = true

@@ -18,8 +18,8 @@ var (
 	ErrExpiring = errors.New("tenure: the lease is about to expire")
 	// ErrHandOver says that an operator wants another candidate to lead.
 	ErrHandOver = errors.New("tenure: handover requested")
-	// ErrLost says that this process does not lead any more. From [Try] or [Once], it can also mean that the
-	// body ran to its end after the lock was lost.
+	// ErrLost says that this process does not lead any more. From [Try] or [Once], it means that the body
+	// has run: it was told to stop, or ran to its end after the lock was lost.
 	ErrLost = errors.New("tenure: leadership has ended")
 )
 

@@ -188,3 +188,119 @@ func TestUnnoticedStopWithinTheLeaseIsNoError(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestJobAsksForAGrantAndClosesItsRequestWhenCancelled(t *testing.T) {
+	for _, wait := range []time.Duration{0, time.Hour} {
+		ctx, cancel := context.WithCancel(t.Context())
+		grants := make(chan string, 1)
+		_, urls := interceptedMemory(t, func(w http.ResponseWriter, r *http.Request, port http.Handler) {
+			if r.Method != http.MethodPut {
+				port.ServeHTTP(w, r)
+				return
+			}
+			cancel()
+			select {
+			case <-r.Context().Done():
+				grants <- r.URL.Query().Get("grant")
+			case <-time.After(responseTimeout):
+				grants <- "the request is still open"
+			}
+		})
+		err := Once(ctx, "e", "1", idle, urls, WithWait(wait))
+		if grant := testnode.Next(t, grants); err != context.Canceled || grant != "true" {
+			t.Errorf("wait %v: error %v, grant %q", wait, err, grant)
+		}
+		cancel()
+	}
+}
+
+// cancelWithSlowRelease cancels a call of try whose release then takes a while. It returns whether that has
+// reached the port.
+func cancelWithSlowRelease(t *testing.T, method string, try func(context.Context, Option) error) (Option, *atomic.Bool) {
+	previous := maxReleaseWait
+	maxReleaseWait = testnode.Timeout // A busy machine can stall for longer than the default.
+	t.Cleanup(func() { maxReleaseWait = previous })
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	returned := make(chan struct{})
+	defer close(returned)
+	released := new(atomic.Bool)
+	_, urls := interceptedMemory(t, func(w http.ResponseWriter, r *http.Request, port http.Handler) {
+		switch r.Method {
+		case method:
+			w = hookedWriter{w, func([]byte) { cancel(); <-returned }}
+		case http.MethodDelete:
+			<-returned
+			time.Sleep(200 * time.Millisecond)
+			released.Store(true)
+		}
+		port.ServeHTTP(w, r)
+	})
+	if err := try(ctx, urls); err != context.Canceled {
+		t.Fatal(err)
+	}
+	return urls, released
+}
+
+func TestNextCallWaitsForTheBackgroundRelease(t *testing.T) {
+	for _, method := range []string{"PUT", "POST"} {
+		try := func(ctx context.Context, urls Option) error {
+			return Try(ctx, "e", idle, urls, WithTTL(testnode.LongTTL))
+		}
+		urls, _ := cancelWithSlowRelease(t, method, try)
+		if err := try(t.Context(), urls); err != nil {
+			t.Error(method, err)
+		}
+	}
+}
+
+func TestCloseWaitsForTheBackgroundRelease(t *testing.T) {
+	for _, method := range []string{"PUT", "POST"} {
+		var client *Client
+		_, released := cancelWithSlowRelease(t, method, func(ctx context.Context, urls Option) error {
+			client, _ = NewClient(urls, WithTTL(testnode.LongTTL))
+			return client.Try(ctx, "e", idle)
+		})
+		client.Close()
+		if !released.Load() {
+			t.Error(method, "Close returned before the release")
+		}
+	}
+}
+
+func TestEndOfTheWaitIsReportedOnce(t *testing.T) {
+	const words = "the wait ended before the store answered"
+	if err := waitEnded(&Problem{Code: "no_quorum", Detail: words}); strings.Count(err.Error(), words) != 1 {
+		t.Error(err)
+	}
+}
+
+func TestTenureThatEndsBeforeTheBodyIsNotErrLost(t *testing.T) {
+	for _, test := range []struct {
+		slot string
+		wait time.Duration
+		runs bool
+	}{{"", time.Hour, true}, {"", 0, false}, {"1", time.Hour, false}} {
+		var puts atomic.Int32
+		stream, disconnect := context.WithCancel(t.Context())
+		_, urls := interceptedMemory(t, func(w http.ResponseWriter, r *http.Request, port http.Handler) {
+			if r.Method == http.MethodPut && puts.Add(1) == 1 {
+				r = r.WithContext(stream)
+			}
+			if r.Method == http.MethodPost && puts.Load() == 1 {
+				disconnect()
+				panic(http.ErrAbortHandler)
+			}
+			port.ServeHTTP(w, r)
+		})
+		ran := false
+		body := func(context.Context, *Leadership) error { ran = true; return nil }
+		client, _ := NewClient(urls, WithTTL(testnode.LongTTL), WithWait(test.wait))
+		err := client.attempt(t.Context(), "e", test.slot, body, nil)
+		if ran != test.runs || (err == nil) != test.runs || errors.Is(err, ErrLost) || errors.Is(err, ErrSkipped) {
+			t.Error(test, ran, err)
+		}
+		disconnect()
+		client.Close()
+	}
+}

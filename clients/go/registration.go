@@ -123,7 +123,8 @@ func (c *campaign) query(reg *registration, params url.Values, storeTimeout time
 	}
 	query.Set("hang_ms", millis(max(c.hang, c.ttl)))
 	// A waiting caller gives up by closing its request, and an unread grant would keep the lock for a lease.
-	if !c.mayWait() || params.Has("resume") {
+	// A job accepts that: without a grant, one failed check would spend its slot.
+	if !c.mayWait() || c.slot != "" || params.Has("resume") {
 		query.Set("grant", "true")
 	}
 	query.Set("timeout_ms", millis(storeTimeout))

@@ -27,7 +27,7 @@ func Start(ctx context.Context, election string, body Body, options ...Option) (
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		defer client.Close()
+		defer client.closeWithoutWaiting()
 		defer campaign.close()
 		for delay := time.Second; ctx.Err() == nil; delay = min(2*delay, maxRetryDelay) {
 			err := campaign.lead(ctx, recovering(body))

@@ -42,7 +42,8 @@ func Lead(ctx context.Context, election string, body Body, options ...Option) er
 // the request, the error is not ErrSkipped: it is unknown whether another process does the work.
 // If the body outlasted its lock without seeing that, the error matches [ErrLost], and also the body's own.
 //
-// If ctx ends before the body has begun, Try returns at once, and frees the lock in the background.
+// If ctx ends before the body has begun, Try returns at once, and frees the lock in the background. A
+// program that exits right afterwards should use a [Client], whose Close waits for that release.
 func Try(ctx context.Context, election string, body Body, options ...Option) error {
 	return withClient(options, func(c *Client) error { return c.Try(ctx, election, body) })
 }
@@ -85,7 +86,7 @@ func withClient(options []Option, call func(*Client) error) error {
 	if err != nil {
 		return err
 	}
-	defer c.Close()
+	defer c.closeWithoutWaiting()
 	return call(c)
 }
 

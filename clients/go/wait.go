@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -14,7 +15,10 @@ const (
 	responseMargin = 150 * time.Millisecond
 )
 
-var errWaitEnded = errors.New("tenure: the wait ended before the store answered")
+// waitEndedMessage is also the detail of a port's own error.
+const waitEndedMessage = "the wait ended before the store answered"
+
+var errWaitEnded = errors.New("tenure: " + waitEndedMessage)
 
 // mayWait reports whether the port may keep a PUT waiting for another holder.
 func (c *campaign) mayWait() bool { return c.single && c.wait > 0 }
@@ -93,6 +97,9 @@ func (c *campaign) nextPort(ctx context.Context, err error) error {
 func waitEnded(cause error) error {
 	if cause == nil {
 		return errWaitEnded
+	}
+	if strings.Contains(cause.Error(), waitEndedMessage) {
+		return cause
 	}
 	return fmt.Errorf("%w: %w", errWaitEnded, cause)
 }
