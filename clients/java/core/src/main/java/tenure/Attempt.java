@@ -1,6 +1,7 @@
 package tenure;
 
 import java.lang.System.Logger.Level;
+import java.util.concurrent.CompletableFuture;
 
 /**
  * Decides how long a single attempt's requests may take, and whether it retries, is skipped, or fails. It does not
@@ -17,6 +18,9 @@ final class Attempt {
     /** Lets a port's own error, which names the cause, arrive before the call's deadline. */
     private static final long RESPONSE_MARGIN = 150;
 
+    private static final String WAIT_ENDED = "the wait ended before the store answered";
+
+    private final Ports ports;
     private final CandidateSpec spec;
     private final Ports.Picker picker;
     private final FailedPut failedPut;
@@ -34,6 +38,7 @@ final class Attempt {
     private boolean mayHaveWon;
 
     Attempt(Ports ports, Ports.Picker picker, CandidateSpec spec, Deadline start) {
+        this.ports = ports;
         this.spec = spec;
         this.picker = picker;
         failedPut = new FailedPut(ports, spec);
@@ -69,6 +74,19 @@ final class Attempt {
         return hasDeadline() ? Math.min(usual, Math.max(deadline.left() - RESPONSE_MARGIN, RESPONSE_MARGIN)) : usual;
     }
 
+    /** How long to wait for an earlier caller's release. Half of the call's time is left for the request. */
+    long releaseWait() {
+        long usual = PendingReleases.maxWaitMillis;
+        return hasDeadline() ? Math.min(usual, deadline.left() / 2) : usual;
+    }
+
+    /** Returns what to complete when the release has ended. */
+    CompletableFuture<Void> addPendingRelease() {
+        var done = new CompletableFuture<Void>();
+        PendingReleases.add(ports, spec, done);
+        return done;
+    }
+
     void onLease() {
         failedPut.onLease();
     }
@@ -83,9 +101,12 @@ final class Attempt {
     }
 
     TenureException waitEnded() {
-        String cause =
-                lastError == null ? "" : ": " + Ports.allUnreachable(lastError).getMessage();
-        String message = "the wait ended before the store answered (election " + spec.election() + ")" + cause;
+        String cause = lastError == null ? "" : Ports.allUnreachable(lastError).getMessage();
+        String election = " (election " + spec.election() + ")";
+        // A port's own error may have the same words.
+        String message = cause.contains(WAIT_ENDED)
+                ? cause + election
+                : WAIT_ENDED + election + (cause.isEmpty() ? "" : ": " + cause);
         return TenureException.transientError(TenureException.UNREACHABLE, message);
     }
 

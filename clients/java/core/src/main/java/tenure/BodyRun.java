@@ -1,12 +1,18 @@
 package tenure;
 
 import java.lang.System.Logger.Level;
+import java.util.function.Consumer;
 
 /** One run of a body, on a thread of its own. */
 final class BodyRun implements Runnable {
     /** Called on the {@link EventLoop}. A body has finished if its caller should get what it returned or threw. */
     interface Listener {
         void onBodyReturned(boolean began, boolean finished, Throwable thrown);
+    }
+
+    /** Called on the {@link EventLoop}. Finds out whether the port has kept the tenure beyond the body's lease. */
+    interface TenureCheck {
+        void confirm(Consumer<Boolean> onResult);
     }
 
     private static final ThreadLocal<BodyRun> CURRENT = new ThreadLocal<>();
@@ -16,13 +22,21 @@ final class BodyRun implements Runnable {
     private final Body<?> body;
     private final Leadership leadership;
     private final Listener listener;
+    private final TenureCheck tenureCheck;
 
-    BodyRun(Ports ports, CandidateSpec spec, Body<?> body, Leadership leadership, Listener listener) {
+    BodyRun(
+            Ports ports,
+            CandidateSpec spec,
+            Body<?> body,
+            Leadership leadership,
+            Listener listener,
+            TenureCheck tenureCheck) {
         this.ports = ports;
         this.spec = spec;
         this.body = body;
         this.leadership = leadership;
         this.listener = listener;
+        this.tenureCheck = tenureCheck;
     }
 
     /** Logs if the calling thread, which is about to wait for this election, runs a body that holds it. */
@@ -41,9 +55,9 @@ final class BodyRun implements Runnable {
         Throwable thrown = began ? invokeBody() : null;
         boolean finished = leadership.leave();
         boolean isLost = began && !finished && leadership.isLostUnnoticed();
-        if (isLost && spec.isDirectCall()) {
-            Throwable error = withLoss(thrown);
-            EventLoop.run(() -> listener.onBodyReturned(true, true, error));
+        if (spec.isDirectCall() && (isLost || began && !finished && leadership.hasExpiredUnnoticed())) {
+            EventLoop.run(() -> tenureCheck.confirm(
+                    isKept -> listener.onBodyReturned(true, true, isKept ? thrown : withLoss(thrown))));
             return;
         }
         try {

@@ -5,6 +5,7 @@ import java.util.Arrays;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.Future;
+import java.util.function.Consumer;
 
 /**
  * One call of {@code lead}: decides when the body runs, and when leadership is released. Confined to the
@@ -46,6 +47,12 @@ final class Candidacy implements Registration.Listener {
     private Future<?> stopTimer = EventLoop.NO_TIMER;
     private Future<?> deadlineTimer = EventLoop.NO_TIMER;
     private boolean hasBegun;
+    /** False while an earlier caller's release may still get this one refused as a duplicate. */
+    private boolean mayContend;
+    /** Set if the caller has left before the release. */
+    private CompletableFuture<Void> pendingRelease;
+    /** Set once a body has outlasted its lease. Completes when it is known whether the port kept the tenure. */
+    private CompletableFuture<Void> confirmation;
     /** Stays set after the last release. */
     private boolean releasing;
 
@@ -74,7 +81,10 @@ final class Candidacy implements Registration.Listener {
             if (attempt.hasDeadline()) {
                 deadlineTimer = EventLoop.after(attempt.untilDeadline() + 1, this::reconcile);
             }
-            reconcile();
+            EventLoop.await(PendingReleases.ofCandidate(spec), attempt.releaseWait(), () -> {
+                mayContend = true;
+                reconcile();
+            });
         });
     }
 
@@ -125,6 +135,9 @@ final class Candidacy implements Registration.Listener {
             return;
         }
         boolean leaving = outcome != null || grant != null && grant.ending;
+        if (confirmation != null && (leaving || hasLease())) {
+            confirmation.complete(null);
+        }
         boolean resumable = grant != null && grant.key != null;
         boolean held = grant != null && registration != null && registration.holds(grant.token);
         // Only a port that holds the tenure can release it, so a tenure that is moving gets one pass to arrive.
@@ -133,7 +146,7 @@ final class Candidacy implements Registration.Listener {
             return;
         }
         // Resume even while the body is stopping, so that no other candidate leads before it has returned.
-        if (registration == null && (grant == null || resumable)) {
+        if (mayContend && registration == null && (grant == null || resumable)) {
             registration = new Registration(picker.port(), spec, attempt, this);
             long delay = Math.max(picker.backoffMillis(), holdOff.left());
             registration.open(
@@ -158,6 +171,9 @@ final class Candidacy implements Registration.Listener {
         }
         if (outcome != null) {
             result = spec.options().reportsResult() ? RunResult.NOT_STARTED : null;
+            if (!end.isDone()) {
+                pendingRelease = attempt.addPendingRelease();
+            }
             complete();
         }
     }
@@ -168,7 +184,7 @@ final class Candidacy implements Registration.Listener {
 
     private void runBody() {
         running = new Leadership(grant.token, grant.deadline, stopTime());
-        var run = new BodyRun(ports, spec, body, running, this::onBodyReturned);
+        var run = new BodyRun(ports, spec, body, running, this::onBodyReturned, this::confirmTenure);
         thread = EventLoop.thread("tenure-" + spec.election(), run);
         thread.setContextClassLoader(loader);
         try {
@@ -176,6 +192,21 @@ final class Candidacy implements Registration.Listener {
         } catch (OutOfMemoryError e) {
             EventLoop.run(() -> onBodyReturned(false, false, e));
         }
+    }
+
+    private boolean hasLease() {
+        return grant != null && grant.deadline.left() > 0;
+    }
+
+    /**
+     * A port keeps the tenure of a process that is only paused. So an expired lease is no loss if the next check
+     * succeeds under the same token. The timeout allows for one that was in flight during the pause.
+     */
+    private void confirmTenure(Consumer<Boolean> onResult) {
+        confirmation = new CompletableFuture<>();
+        long timeout = Registration.REQUEST_TIMEOUT + Math.min(spec.ttl() / 4, Registration.RETRY_STORE_TIMEOUT);
+        EventLoop.await(confirmation, timeout, () -> onResult.accept(hasLease()));
+        reconcile();
     }
 
     private void onBodyReturned(boolean began, boolean finished, Throwable thrown) {
@@ -229,6 +260,9 @@ final class Candidacy implements Registration.Listener {
     }
 
     private void onReleased() {
+        if (pendingRelease != null) {
+            pendingRelease.complete(null);
+        }
         if (outcome != null) {
             complete();
         } else {

@@ -35,7 +35,8 @@ record CandidateSpec(String election, String id, Options options, boolean single
         var query = new TreeMap<>(options.parameters());
         query.put("checks", "true");
         // A waiting caller gives up by closing its request, and an unread grant would keep the lock for a lease.
-        if (waitMillis() == 0 || key != null) {
+        // A job accepts that: without a grant, one failed check would spend its slot.
+        if (waitMillis() == 0 || slot != null || key != null) {
             query.put("grant", "true");
         }
         query.put("wait_ms", Long.toString(waitLeftMillis));

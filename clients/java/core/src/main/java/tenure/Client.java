@@ -65,8 +65,9 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * Closes all campaigns and observers of this client, and waits for their bodies. Later campaigns end at once with
-     * {@link Outcome#STOPPED}. A client that is not closed keeps no JVM alive.
+     * Closes all campaigns and observers of this client, and waits for their bodies. It also waits up to a second for
+     * the background releases of calls that have given up. Later campaigns end at once with {@link Outcome#STOPPED}. A
+     * client that is not closed keeps no JVM alive.
      */
     @Override
     public void close() {

@@ -16,6 +16,9 @@ public final class Leadership {
     /** The body has learned of the stop, from a check or from its interrupt. */
     private boolean stopSeen;
 
+    /** The body returned after its deadline. */
+    private boolean expired;
+
     private boolean handsOver;
     private volatile RunResult reported;
 
@@ -113,6 +116,7 @@ public final class Leadership {
             stopSeen |= stopped && !Thread.interrupted();
             boolean finished = isActive();
             stopped = true;
+            expired = deadline.left() == 0;
             deadline = Deadline.past();
             return finished;
         }
@@ -122,6 +126,13 @@ public final class Leadership {
     boolean isLostUnnoticed() {
         synchronized (lock) {
             return !stopSeen && tenureDeadline.left() == 0;
+        }
+    }
+
+    /** After {@link #leave}: as {@link #isLostUnnoticed}, but also true if the tenure was renewed too late. */
+    boolean hasExpiredUnnoticed() {
+        synchronized (lock) {
+            return !stopSeen && expired;
         }
     }
 

@@ -41,6 +41,7 @@ final class Ports {
             stops = List.copyOf(active);
         }
         stops.forEach(Runnable::run);
+        PendingReleases.await(this);
         all.forEach(Port::close);
     }
 

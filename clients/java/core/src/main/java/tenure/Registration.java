@@ -83,8 +83,8 @@ final class Registration {
     private int failedChecks;
     /** The port has accepted the {@code PUT}. */
     private boolean registered;
-    /** The {@code PUT} has asked for time in its first line. */
-    private boolean asksForGrant;
+    /** The {@code PUT} has asked for time in its first line, and may not be closed before that. */
+    private boolean mustReadGrant;
     /** The release has begun, so the listener gets no more events. */
     private boolean leaving;
     /** The stream is closed. A release may still be in progress. */
@@ -181,7 +181,8 @@ final class Registration {
         }
         putSent = Deadline.in(0);
         var request = spec.put(canResume, key, storeTimeout, attempt.waitMillis());
-        asksForGrant = request.query().containsKey("grant");
+        // A job's request is closed when its caller gives up. Left open, it could take a slot that nobody runs.
+        mustReadGrant = request.query().containsKey("grant") && !request.query().containsKey("slot");
         stream = port.open(request, this::read, this::fail);
         resetTimeout(firstLineTimeout);
     }
@@ -348,9 +349,10 @@ final class Registration {
     void release(RunResult result, Ports.Picker retryAt, Runnable then) {
         leaving = true;
         nextCheck.cancel(false);
-        if (asksForGrant && !firstLine.isDone()) {
+        if (mustReadGrant && !firstLine.isDone()) {
             // A port keeps an unread grant for a whole lease. So it is read, and released in the background.
-            firstLine.thenRun(() -> EventLoop.run(() -> release(result, retryAt, () -> {})));
+            var released = attempt.addPendingRelease();
+            firstLine.thenRun(() -> EventLoop.run(() -> release(result, retryAt, () -> released.complete(null))));
             EventLoop.run(then);
             return;
         }

@@ -13,6 +13,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.logging.Logger;
@@ -248,6 +249,22 @@ class NodeTest extends CampaignCases {
             proxy.heal();
             assertEquals(Outcome.FINISHED, outcome.get());
         }
+    }
+
+    @Test
+    void pauseIsNoLossIfThePortKeptTheTenure() throws Exception {
+        var campaign = client.campaign(election, Options.defaults().ttl(Duration.ofSeconds(3)));
+        assertEquals(Outcome.FINISHED, campaign.tryLead(leadership -> {
+            Thread body = Thread.currentThread();
+            var expired = new CompletableFuture<Void>();
+            // Blocks the renewals until the body has returned, as a pause of the process does.
+            EventLoop.run(() -> {
+                Events.until("the lease has expired", leadership::isLostUnnoticed);
+                expired.complete(null);
+                Events.until("the body has returned", () -> !body.isAlive());
+            });
+            expired.join();
+        }));
     }
 
     @Test
