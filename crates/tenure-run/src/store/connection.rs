@@ -20,6 +20,8 @@ use crate::{
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// PostgreSQL's SQLSTATE `invalid_catalog_name`, as it appears in an error.
 const MISSING_DATABASE: &str = "(3D000)";
+/// The errors at a node's address that more time would not mend, as they appear in a failure to connect.
+const NODE_FAULTS: [&str; 2] = ["cannot connect: ", "cannot be resolved"];
 
 /// Connects to the store. After a boot the store may not be up yet, so transient errors are retried
 /// unless `--no-wait` is set.
@@ -38,13 +40,10 @@ pub(crate) async fn open(
             Err(failure)
                 if is_transient(&failure, settings) && !settings.options.timing.no_wait =>
             {
-                // An attempt that `--wait` has cut short does not show whether the nodes are down or far away.
-                let advice = "check that the nodes are running, or allow more time with --wait";
-                on_error(if settings.is_timeout_shortened {
-                    wait_ended_failure(failure.reason, advice)
-                } else {
-                    failure
-                });
+                // An attempt that `--wait` has cut short shows a fault only if it has met one.
+                let has_cause = NODE_FAULTS.iter().any(|fault| failure.reason.contains(fault));
+                let was_cut_short = settings.is_timeout_shortened && !has_cause;
+                on_error(if was_cut_short { wait_ended_failure(failure.reason) } else { failure });
                 sleep(backoff.next_delay()).await;
             }
             result => return result,
@@ -53,7 +52,8 @@ pub(crate) async fn open(
 }
 
 /// The error for a store that may be healthy, and has only not responded within the wait.
-pub(crate) fn wait_ended_failure(reason: String, advice: &str) -> Failure {
+pub(crate) fn wait_ended_failure(reason: String) -> Failure {
+    let advice = "allow more time with --wait; if that does not help, run tenure doctor";
     let summary = format!("{}: nothing ran", Obstacle::NoResponse);
     Failure::new(Exit::Unavailable, summary, reason, advice)
 }

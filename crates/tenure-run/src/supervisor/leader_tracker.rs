@@ -272,10 +272,7 @@ impl LeaderTracker {
             return outage(&reason);
         }
         match &self.obstacle {
-            Obstacle::NoResponse => wait_ended_failure(
-                format!("{store} has not responded yet"),
-                "allow more time with --wait; if that does not help, run tenure doctor",
-            ),
+            Obstacle::NoResponse => wait_ended_failure(format!("{store} has not responded yet")),
             Obstacle::Paused => {
                 let advice = "end the pause with tenure resume, and start this again".into();
                 failure("not elected in time", self.obstacle.to_string(), advice)

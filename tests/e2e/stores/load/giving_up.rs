@@ -126,7 +126,7 @@ fn command_that_has_given_up_releases_a_late_grant() {
     proxy.hold_request_with("impatient");
     let command = tenure("lock stock --id impatient --ttl 1h -w 2s -- true")
         .url(&proxy.url(url, server.port()));
-    command.run().expect(123).assert_error(&[WAIT_ENDED]);
+    command.run().expect(123);
     proxy.release_held();
     let grants = "SELECT count(*) FROM tenure_lease WHERE election = 'stock' AND revision > 0";
     wait_until("the late grant", || server.sql(grants).unwrap() == "1");

@@ -91,6 +91,8 @@ impl LockQueue {
     }
 
     pub(crate) fn on_granted(&mut self, now: u64, process: usize, election: &ElectionName) {
+        // A place may have to wait for an earlier announcement of its waiter.
+        let tolerance = MAX_ROUND_TRIP + self.announcement_delay;
         if self.announcement_delay > 0 {
             self.excuse_departure(now, election);
         }
@@ -98,7 +100,7 @@ impl LockQueue {
         lock.free_since = None;
         let Some(winner) = lock.waiters.remove(&process) else { return };
         if let Some((reached_at, first)) = lock.first_waiter()
-            && reached_at + MAX_ROUND_TRIP < winner.reached_at.unwrap_or(now)
+            && reached_at + tolerance < winner.reached_at.unwrap_or(now)
         {
             let waited = (now - reached_at) / MS;
             let message =
