@@ -404,6 +404,11 @@ impl Children {
         &self.inherited.stdin
     }
 
+    /// Lets go of the caller's standard input, when no command will be started any more.
+    pub(crate) fn replace_stdin(&mut self, stdin: OwnedFd) {
+        self.inherited.stdin = stdin;
+    }
+
     /// Whether the command was given the terminal.
     pub(crate) fn has_terminal(&self) -> bool {
         self.has_terminal

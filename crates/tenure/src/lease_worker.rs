@@ -446,7 +446,7 @@ impl LeaseWorker {
             StoreEvent::Gone(session) => self.contender.on_session_gone(session, now),
             StoreEvent::Seen(update) => self.on_election_update(&update, now),
             StoreEvent::Obstructed(election, obstacle) => {
-                self.campaigns.set_obstacle(&election, obstacle)
+                self.campaigns.set_obstacle(&election, obstacle);
             }
         }
     }

@@ -33,11 +33,12 @@ impl Supervisor {
     }
 
     /// Lets the front process exit, and waits for the store thread.
-    pub(super) fn leave_in_background(&self, code: u8) {
+    pub(super) fn leave_in_background(&mut self, code: u8) {
         queue::flush();
-        // A caller that reads the output waits until nobody has it open.
+        // The other processes of a pipeline wait until nobody has their pipes open.
         if let Ok(null) = File::options().write(true).open("/dev/null") {
             let _ = (dup2_stdout(&null), dup2_stderr(&null));
+            self.workload.children.replace_stdin(null.into());
         }
         self.workload.front.send(&Message::GaveUp(code));
         self.candidacy.wait_for(|event| matches!(event, StoreEvent::Released));

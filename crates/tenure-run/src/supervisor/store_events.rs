@@ -150,7 +150,10 @@ impl Supervisor {
                 candidacy.leader_tracker.on_slot_leader(slot, leader);
                 self.update_other_leader();
             }
-            StoreEvent::Released => self.handle(Input::Released),
+            StoreEvent::Released => {
+                self.is_still_leaving = false;
+                self.handle(Input::Released);
+            }
             StoreEvent::Observed(observation) => self.on_observation(&observation),
         }
     }

@@ -185,7 +185,7 @@ impl World {
                 self.processes[index].adapter.on_result(number, result, now);
             }
             ProcessInput::Announced(election) => {
-                self.processes[index].adapter.on_announced(&election, now)
+                self.processes[index].adapter.on_announced(&election, now);
             }
             ProcessInput::Hint(_) if self.has_mutant(StoreMutant::WaiterIgnoresHints) => {}
             ProcessInput::Hint(change) => self.processes[index].adapter.changed(change, now),
