@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure::{Elector, ElectorBuilder, Obstacle};
+use tenure::{Elector, ElectorBuilder};
 use tenure_command::{
     error::{CliResult, Exit, Failure},
     node::RaftTiming,
@@ -54,7 +54,7 @@ pub(crate) async fn open(
 /// The error for a store that may be healthy, and has only not responded within the wait.
 pub(crate) fn wait_ended_failure(reason: String) -> Failure {
     let advice = "allow more time with --wait; if that does not help, run tenure doctor";
-    let summary = format!("{}: nothing ran", Obstacle::NoResponse);
+    let summary = "the wait ended before the store answered: nothing ran";
     Failure::new(Exit::Unavailable, summary, reason, advice)
 }
 

@@ -241,11 +241,11 @@ impl LeaderTracker {
     /// the store elects no leader.
     pub(crate) fn not_elected_failure(&self, store: &str, idle_reason: Option<&str>) -> Failure {
         let failure = |summary: &str, reason: String, advice: String| {
-            Failure::new(Exit::Unavailable, format!("{summary}: nothing ran"), reason, advice)
+            Failure::new(Exit::Unavailable, summary, reason, advice)
         };
         let unknown = |reason: String, advice: &str| {
             let advice = format!("{advice}; then start this again, or allow more time with --wait");
-            failure("not elected in time, and the leader is unknown", reason, advice)
+            failure("not elected in time, and the leader is unknown: nothing ran", reason, advice)
         };
         let no_leader = |reason: String| {
             let advice = match idle_reason {
@@ -254,7 +254,7 @@ impl LeaderTracker {
                     "check the election with tenure status, or allow more time with --wait".into()
                 }
             };
-            failure("not elected in time, and there is no leader", reason, advice)
+            failure("not elected in time, and there is no leader: nothing ran", reason, advice)
         };
         let outage = |reason: &str| {
             unknown(format!("{store}: {reason}"), "check that a majority of its nodes is running")
@@ -266,7 +266,11 @@ impl LeaderTracker {
             let reason =
                 format!("{store} is slow, or {}", idle_reason.unwrap_or("a slot is paused"));
             let advice = "allow more time with --timeout or --wait".into();
-            return failure("not elected in time, although a slot may be free", reason, advice);
+            return failure(
+                "not elected in time, although a slot may be free: nothing ran",
+                reason,
+                advice,
+            );
         }
         if let Some(reason) = self.unknown_reason() {
             return outage(&reason);
@@ -275,7 +279,7 @@ impl LeaderTracker {
             Obstacle::NoResponse => wait_ended_failure(format!("{store} has not responded yet")),
             Obstacle::Paused => {
                 let advice = "end the pause with tenure resume, and start this again".into();
-                failure("not elected in time", self.obstacle.to_string(), advice)
+                failure("not elected in time: nothing ran", self.obstacle.to_string(), advice)
             }
             Obstacle::Outage(reason) => outage(reason),
             Obstacle::GracePeriod => no_leader(self.obstacle.to_string()),
